@@ -30,7 +30,10 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Context:
-    """The manager components that handlers and controllers use. `node_id` is the local node; `address_pools` apply to a new cluster."""
+    """The manager components that handlers and controllers use. `node_id` is the local node; `address_pools` apply to a new cluster.
+
+    `collects_images` is False if this manager's `image-retention` is `forever`.
+    """
 
     store: Store
     dispatcher: Dispatcher
@@ -41,6 +44,7 @@ class Context:
     hostname_checker: HostnameChecker = field(default_factory=HostnameChecker)
     store_location: StoreLocation = RAFT_LOCATION
     ingress_fallback_subnets: Sequence[str] = ()
+    collects_images: bool = True
 
     @property
     def view(self) -> StoreView:

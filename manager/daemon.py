@@ -141,6 +141,7 @@ async def _serve(
             manager=LocalManager(identity.node_id, is_forced=start.force_new),
             is_address_missing=AdvertisedAddress(identity).is_missing,
         )
+        retention = parse_image_retention(settings.image_retention)
         context = Context(
             store,
             dispatcher,
@@ -150,11 +151,11 @@ async def _serve(
             settings.overlay_address_pools,
             store_location=location,
             ingress_fallback_subnets=settings.ingress_fallback_subnets,
+            collects_images=retention is not None,
         )
         migration = StoreMigrationEndpoints(
             store, settings, identity.node_id, location, partial(require_store_access, dispatcher)
         )
-        retention = parse_image_retention(settings.image_retention)
         loops = create_control_loops(
             vault=vault,
             heartbeat_age=dispatcher.heartbeat_age,

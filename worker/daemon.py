@@ -95,7 +95,12 @@ from worker.compose_import.importer import ComposeImporter
 from worker.disk.hangs import DiskHangDetector
 from worker.disk.image_collector import UnusedImageCollector
 from worker.disk.old_revisions import drop_restorable_images
-from worker.disk.pressure import DiskPressureMonitor, measure_bytes_above_reserve, measure_spare_bytes
+from worker.disk.pressure import (
+    DiskPressureMonitor,
+    measure_bytes_above_reserve,
+    measure_missing_bytes,
+    measure_spare_bytes,
+)
 from worker.disk.preview_images import PreviewImageRemover
 from worker.engine.container.index import ContainerIndex
 from worker.engine.containers import ContainerManager, find_user_namespace
@@ -338,12 +343,16 @@ class WorkerDaemon:
             self._connection.request_heartbeat,
         )
         self._disk_hangs = DiskHangDetector([settings.root, settings.root / "volumes"], self._has_other_nodes)
+
+        async def evict_cached_images(_free_bytes: int) -> None:
+            await self._registry.cache_evictor.evict(measure_missing_bytes(settings.root, min_free))
+
         self._disk_monitor = DiskPressureMonitor(
             settings.root,
             min_free,
             reclaimers=[
                 self._image_collector.reclaim_space,
-                *([drop_old_revisions] if policy else ()),
+                *([evict_cached_images, drop_old_revisions] if policy else ()),
                 build_cache.reclaim_space,
                 self._containers.log_archive.reclaim_space,
                 self._standby_images.reclaim_space,

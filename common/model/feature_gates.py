@@ -83,6 +83,7 @@ GIT_LOGINS = "Git logins"  # an older manager would drop `Stack.sealed_login`
 SIDECARS = "sidecar groups"  # an older manager would separate them, and an older node would not order their stops
 HEARTBEAT_RECEIVERS = "heartbeat receivers"  # an older leader would post alerts to the URL, and send no heartbeats
 RESTORE_RESERVE = "restore reserve"  # an older manager would drop `VolumeRestore.use_reserve`
+CACHE_EVICTION = "cache eviction"  # an older node would not report its pulls from the pull-through cache
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -129,4 +130,5 @@ SUPPORTED_FEATURES = [
     STRICT_STACKS,
     SIDECARS,
     RESTORE_RESERVE,
+    CACHE_EVICTION,
 ]

@@ -53,6 +53,7 @@ class RegistryManifest(Object, frozen=True, kw_only=True):
     `subject` is the digest of the manifest that this one refers to. `artifact_type` is shown in the subject's referrers list.
     `collection` is set if only deploys have pushed the manifest, in which case it is deleted once nothing needs it.
     `builds` were made ahead of a deploy, and `deployed_builds` as part of one.
+    `is_cached` means that only the pull-through cache has stored it, and is None if an earlier release did not record that.
     """
 
     repository: str
@@ -67,12 +68,13 @@ class RegistryManifest(Object, frozen=True, kw_only=True):
     collection: ImageCollectionState | None = None
     builds: list[ImageBuild] = []
     deployed_builds: list[ImageBuild] = []
+    is_cached: bool | None = None
 
 
 class RegistryBlob(Object, frozen=True, kw_only=True):
     """Stores a blob of a repository under the digest it was pushed with.
 
-    If nothing references the blob, it is garbage collected a grace period after `idle_since`.
+    If nothing references the blob, it is garbage collected a grace period after `idle_since`. A pull from the cache updates that time.
     `is_cached` means that a pull-through cache can fetch it from its upstream.
     """
 

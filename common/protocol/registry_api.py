@@ -26,7 +26,9 @@ REPORT_HELD, CHECK_REPLICATION, FIND_SOURCES, COLLECT, CONFIGURE = (
 )
 FIND_ACCEPTED_IMAGE = PREFIX + "accepted-image"
 PUT_ACCEPTED_IMAGE = PREFIX + "put-accepted-image"
-# allowed for every node; deletion and cluster-wide changes are for managers only
+REPORT_CACHE_USE = PREFIX + "cache-use"
+EVICT_CACHED_IMAGES = PREFIX + "evict-cached"
+# allowed for every node; cluster-wide changes, and deleting anything but unneeded cached images, are for managers only
 NODE_PATHS = frozenset(
     {
         FIND_MANIFEST,
@@ -43,6 +45,8 @@ NODE_PATHS = frozenset(
         FIND_SOURCES,
         FIND_ACCEPTED_IMAGE,
         PUT_ACCEPTED_IMAGE,
+        REPORT_CACHE_USE,
+        EVICT_CACHED_IMAGES,
     }
 )
 
@@ -190,6 +194,26 @@ class StoredBlobsReport(RegistryMessage, frozen=True, kw_only=True):
 
     node_id: str
     digests: list[str]
+
+
+class CacheUseReport(RegistryMessage, frozen=True, kw_only=True):
+    """Reports that pulls are reading these manifests or blobs of a repository of the pull-through cache."""
+
+    repository: str
+    digests: list[str]
+
+
+class EvictCachedImages(RegistryMessage, frozen=True, kw_only=True):
+    """Requests that cached images are dropped until `missing_bytes` of the `candidates`, which the sender stores, are freed."""
+
+    candidates: list[Blob]
+    missing_bytes: int
+
+
+class EvictedContent(RegistryMessage, frozen=True, kw_only=True):
+    """Lists the candidates that no repository has any longer."""
+
+    digests: list[str] = []
 
 
 class CheckBlobReplication(RegistryMessage, frozen=True, kw_only=True):

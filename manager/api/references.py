@@ -14,11 +14,13 @@ from common.model import Node, PreviewGroup, Service, Stack
 from common.protocol import references
 from common.protocol.references import ImageNeed, PruneCandidate, ReferenceQuery
 from common.responses.cluster import ReferenceJson
+from common.text.image_reference import parse_reference
 from common.volume_inheritance import can_inherit
 from manager.api.base import Endpoints
+from manager.registry.consumers import find_registry_consumers
 from manager.state.images.image_needs import classify_image_need
 from manager.state.lookup import find_object
-from manager.state.references import STORED_RESOURCE_TYPES, find_references, is_tag_needed
+from manager.state.references import STORED_RESOURCE_TYPES, Reference, find_references, is_tag_needed
 from manager.state.removal.preview_objects import is_image_name_kept
 from manager.state.volumes.removed_services import can_removed_service_inherit
 from manager.state.volumes.slot_volumes import find_volume_heir
@@ -34,11 +36,18 @@ class ReferencesApi(Endpoints):
         return [web.get(PATH, self.list)]
 
     async def list(self, request: web.Request) -> web.Response:
-        """List the services, stacks and preview groups that need a resource. `kind` and `name` narrow the list."""
+        """List the services, stacks and preview groups that need a resource. `kind` and `name` narrow the list.
+
+        With `registry`, list only those that would lose their image if `name` were removed from the cluster's registry.
+        """
         kind = request.query.get("kind", "")
         if not (kinds := [known for known in get_args(ResourceKind) if kind in ("", known)]):
             raise InvalidArgument(f"invalid kind {kind!r}: use {', '.join(get_args(ResourceKind))}")
         view, name = self._context.frozen_view(), request.query.get("name", "")
+        if http.query_bool(request, "registry"):
+            image = parse_reference(name)
+            consumers = find_registry_consumers(view, image.path, image.digest or image.tag)
+            return http.json_response(_holders_json("image", name, consumers))
         return http.json_response(await asyncio.to_thread(_references_json, view, kinds, name))
 
 
@@ -57,6 +66,15 @@ class PruneCheckApi(Endpoints):
 
 def _references_json(view: StoreView, kinds: Iterable[ResourceKind], name: str) -> list[ReferenceJson]:
     return [
+        holder
+        for kind in kinds
+        for resource in _select_resources(view, kind, name)
+        for holder in _holders_json(kind, resource, find_references(view, kind, resource))
+    ]
+
+
+def _holders_json(kind: ResourceKind, resource: str, found: Iterable[Reference]) -> list[ReferenceJson]:
+    return [
         {
             "ResourceKind": kind,
             "Resource": resource,
@@ -65,9 +83,7 @@ def _references_json(view: StoreView, kinds: Iterable[ResourceKind], name: str) 
             "Name": holder.spec.name,
             "Reason": reason,
         }
-        for kind in kinds
-        for resource in _select_resources(view, kind, name)
-        for holder, reason, _ in find_references(view, kind, resource)
+        for holder, reason, _ in found
         if isinstance(holder, Service | Stack | PreviewGroup)
     ]
 

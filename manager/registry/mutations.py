@@ -21,6 +21,7 @@ from common.protocol.registry_api import (
     RegistryDeleteResult,
     StoredBlobsReport,
 )
+from manager.registry.cached_manifests import is_cached_manifest
 from manager.registry.lost_content import (
     find_claimed_blob,
     find_claimed_manifest,
@@ -186,10 +187,11 @@ def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:
         collection=ImageCollectionState() if _is_collectible(request, existing) else None,
         builds=existing.builds if existing else [],
         deployed_builds=existing.deployed_builds if existing else [],
+        is_cached=request.allow_missing and (existing is None or is_cached_manifest(view, existing)),
     )
     if existing is None:
         yield PutObject(record)
-    elif existing.media_type != manifest.media_type or existing.collection:
+    elif existing.media_type != manifest.media_type or existing.collection or existing.is_cached != record.is_cached:
         yield PutObject(
             replace(record, version=existing.version, created_at=existing.created_at, updated_at=existing.updated_at)
         )

@@ -62,6 +62,13 @@ def measure_spare_bytes(root: Path, min_free: DiskAmount) -> int:
     return int(disk.f_bavail * disk.f_frsize - reserve)
 
 
+def measure_missing_bytes(root: Path, min_free: DiskAmount) -> int:
+    """Return how much must be freed under `root` to end the pressure. The result is zero if only inodes are short."""
+    disk = measure_root_filesystem(root)
+    target = min_free.resolve(disk.f_blocks * disk.f_frsize) * RECOVERY_FACTOR
+    return max(0, int(target) - free_bytes(disk))
+
+
 class DiskPressureMonitor:
     """Watches the file systems of `root` and its volumes. Under pressure, it calls the `reclaimers` in order until there is space."""
 

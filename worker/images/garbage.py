@@ -107,6 +107,10 @@ class ImageGarbageCollector:
 
     def referenced_digests(self) -> set[str]:
         """Return the blobs that images, layers, unfinished pulls and the registry need."""
+        return {*self.locally_needed_digests(), *self.retained}
+
+    def locally_needed_digests(self) -> set[str]:
+        """Return the blobs that would stay if the registry released them."""
         return {*self._live_blobs(), *self.leases.leased_digests()}
 
     def _cached_blobs(self, live: set[str]) -> list[_CachedBlob]:
@@ -146,7 +150,6 @@ class ImageGarbageCollector:
         for layer in self.layers.all():
             yield layer.digest
         yield from self.catalog.referenced_digests()
-        yield from self.retained
 
 
 class ImagePullLeases:

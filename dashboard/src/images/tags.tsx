@@ -1,4 +1,4 @@
-import { sendJson } from "../api";
+import { getJson, sendJson } from "../api";
 import { type Reference, referenceConsumer, referencesPath } from "../resources/consumers";
 import { pageUrl } from "../router";
 import { askConfirmation } from "../ui/dialog";
@@ -20,11 +20,23 @@ export function Tags({ repository }: { repository: string }) {
   const consumersOf = (tag: Tag) => referencesToTag(references ?? [], repository, tag).map(referenceConsumer);
   useEvents(["service"], reloadReferences);
 
-  const remove = async (tag: Tag): Promise<void> => {
-    const dependents = consumersOf(tag);
-    const text = dependents.length
-      ? `${dependents.map(({ name }) => name).join(", ")} will fail to start on nodes that have not pulled this image.`
+  const describeRemoval = async (tag: Tag): Promise<string> => {
+    const image = new URLSearchParams({ name: `localhost:5000/${repository}:${tag.tag}`, registry: "1" });
+    const dependents = await getJson<Reference[]>(`${referencesPath("image")}&${image}`).then(
+      (found) => found.map(referenceConsumer),
+      () => consumersOf(tag),
+    );
+    if (dependents.length) {
+      const names = dependents.map(({ name }) => name).join(", ");
+      return `${names} will fail to start on nodes that have not pulled this image.`;
+    }
+    return consumersOf(tag).length
+      ? "The services that use this image are pinned to its digest, and keep it."
       : "No service uses this tag.";
+  };
+
+  const remove = async (tag: Tag): Promise<void> => {
+    const text = await describeRemoval(tag);
     if (!(await askConfirmation({ title: `Remove ${repository}:${tag.tag}?`, text, action: "Remove", danger: true })))
       return;
     const params = new URLSearchParams({ repository, reference: tag.tag });

@@ -23,7 +23,7 @@ from common.protocol import registry_api
 from manager.api.base import Endpoints
 from manager.api.images import accepted_images
 from manager.auth.ca.authorizer import check_node_identity, is_manager_request
-from manager.registry import garbage_collection, mutations, queries, replication
+from manager.registry import cache_eviction, garbage_collection, mutations, queries, replication
 from manager.state.previews.previews import find_reserving_preview
 from manager.state.scoped_view import StackScopedView, view_for_caller
 from manager.store.base import Change, PutObject, StoreView
@@ -56,6 +56,8 @@ class RegistryApi(Endpoints):
                 lambda view, body: (mutations.record_fetched_blobs(view, body), None),
             ),
             registry_api.PUT_ACCEPTED_IMAGE: (registry_api.PutAcceptedImage, accepted_images.put_accepted_image),
+            registry_api.REPORT_CACHE_USE: (registry_api.CacheUseReport, cache_eviction.record_cache_use),
+            registry_api.EVICT_CACHED_IMAGES: (registry_api.EvictCachedImages, self._evict_cached_images),
             registry_api.COLLECT: (registry_api.CollectGarbage, garbage_collection.collect_garbage),
             registry_api.CONFIGURE: (registry_api.RegistryConfigRequest, _configure_registry),
         }
@@ -96,6 +98,15 @@ class RegistryApi(Endpoints):
             return http.json_response(await self._context.transact(authorize_and_build))
 
         return handle
+
+    def _evict_cached_images(
+        self, view: StoreView, body: registry_api.EvictCachedImages
+    ) -> tuple[Sequence[Change], registry_api.EvictedContent]:
+        if not self._context.collects_images:
+            return [], registry_api.EvictedContent()
+        if isinstance(view, StackScopedView):  # it hides the services of other stacks
+            raise Forbidden("only a node can drop images from the pull-through cache")
+        return cache_eviction.evict_cached_images(view, body)
 
     def _find_sources(self, view: StoreView, body: registry_api.FindBlobSources) -> registry_api.BlobSources:
         content = view.get(RegistryContent, body.digest)

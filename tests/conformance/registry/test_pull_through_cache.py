@@ -2,15 +2,18 @@
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
+from datetime import timedelta
 
 import pytest
 
+from common.model import RegistryBlob, RegistryManifest
+from manager.registry import cache_eviction
 from tests.harness.registry import FakeRegistry as Upstream
 from tests.harness.registry import digest_of
 from tests.harness.registry_client import RegistryClient, registry_client
 from tests.harness.registry_node import RegistryGroup, registry_group
 from tests.harness.wait import eventually
-from worker.images.registry import pull_through
+from worker.images.registry import cache_evictor, cache_use, pull_through, replicator
 
 LAYERS = (b"one" * 1000, b"two" * 1000)
 
@@ -152,3 +155,46 @@ async def test_containerd_ns_parameter_selects_upstream(clients: dict[str, Regis
     assert (
         await clients["a"].for_repository("team/app").request("GET", f"blobs/{digest}?ns=hub")
     ).body == upstream.blobs[digest]
+
+
+async def test_evicted_image_frees_the_disk_and_can_be_pulled_again(
+    upstream: Upstream, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cache_evictor, "MIN_USEFUL_SIZE", 1)
+    monkeypatch.setattr(replicator, "WITHDRAWN_GRACE_PERIOD", -1.0)
+    layers = upstream.layers("1")
+    async with (
+        registry_group("a", caches=[f"hub=http://{upstream.host}"]) as group,
+        registry_client(group.nodes["a"].url, "hub/team/app") as client,
+    ):
+        node = group.nodes["a"]
+        await pull_and_verify(client, upstream)
+        await eventually(lambda: {*layers} <= {blob.digest for blob in node.registry._replicator.list_held_blobs()})
+
+        await node.registry.cache_evictor.evict(1)
+        assert all(digest in node.components.blobs for digest in layers), "the pull may still be running"
+
+        monkeypatch.setattr(cache_eviction, "PULL_PROTECTION", timedelta(0))
+        await node.registry.cache_evictor.evict(1)
+        assert not any(digest in node.components.blobs for digest in layers)
+        await pull_and_verify(client, upstream)
+
+
+async def test_pull_by_digest_records_the_use_of_manifest_and_layers(
+    group: RegistryGroup, clients: dict[str, RegistryClient], upstream: Upstream, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    digest = digest_of(upstream.manifests["1"][1])
+    await clients["a"].request("GET", f"manifests/{digest}")
+    [stored] = group.store.view().all(RegistryManifest)
+    monkeypatch.setattr(pull_through, "TAG_TTL", 0.0)
+    monkeypatch.setattr(cache_eviction, "USE_RECORD_INTERVAL", timedelta(0))
+    monkeypatch.setattr(cache_use, "REPORT_INTERVAL", 0.01)
+
+    await pull_and_verify(clients["b"], upstream, digest)
+    [used] = group.store.view().all(RegistryManifest)
+    assert used.updated_at > stored.updated_at
+
+    def count_used_blobs() -> int:
+        return sum(blob.idle_since > used.updated_at for blob in group.store.view().all(RegistryBlob))
+
+    await eventually(lambda: count_used_blobs() == len(LAYERS))

@@ -84,7 +84,7 @@ def test_tags_lists_tags_of_a_repository(tmp_path: Path, capsys: pytest.CaptureF
 
 def test_rm_deletes_manifest(tmp_path: Path) -> None:
     requests = _run(tmp_path, {f"DELETE {PATH}/manifests": json_response(None)}, "rm team/app:1")
-    assert requests[0][0] == f"DELETE {PATH}/manifests?repository=team%2Fapp&reference=1"
+    assert requests[-1][0] == f"DELETE {PATH}/manifests?repository=team%2Fapp&reference=1"
 
 
 def test_gc_defaults_to_no_grace_period(tmp_path: Path) -> None:
@@ -103,3 +103,31 @@ def test_gc_sends_options_and_prints_summary(tmp_path: Path, capsys: pytest.Capt
 def test_update_sends_replication_settings(tmp_path: Path) -> None:
     requests = _run(tmp_path, {f"POST {PATH}/configure": json_response(None)}, "update --copies 3 --patience 1m")
     assert json.loads(requests[0][1]) == {"copies": 3, "patience": 60}
+
+
+@pytest.mark.parametrize(("answer", "is_removed"), [(None, True), ("y", True), ("", False)])
+def test_rm_names_the_services_of_an_image_and_asks_only_on_a_terminal(
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+    answer: str | None,
+    is_removed: bool,
+) -> None:
+    monkeypatch.setattr("cli.commands.registry.content.is_interactive", lambda: answer is not None)
+    monkeypatch.setattr("builtins.input", lambda _: answer)
+    consumers = [
+        {"Kind": "service", "Name": "shop_web", "Reason": "spec"},
+        {"Kind": "stack", "Name": "blog", "Reason": "rollback"},
+    ]
+    responses = {
+        "GET /shoal/v1/cluster/references": json_response(consumers),
+        f"DELETE {PATH}/manifests": json_response(None),
+    }
+    with fake_daemon(tmp_path, responses) as daemon:
+        code = run_command_line(["-H", daemon.url, "registry", "rm", "app@sha256:00"])
+
+    output = capsys.readouterr()
+    assert "app@sha256:00 is used by service shop_web" in output.err
+    assert "is needed to roll back stack blog" in output.err
+    assert (code, output.out) == ((0, "app@sha256:00\n") if is_removed else (1, ""))
+    assert any(request.startswith("DELETE") for request, _ in daemon.requests) == is_removed

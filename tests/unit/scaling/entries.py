@@ -104,6 +104,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "NetworkAttachRequest.addresses": ip,
     "ReferenceQuery.candidates": lambda n: {"name": f"v{n}"},
     "PutManifest.blobs": lambda n: {"digest": digest(n + 1), "size": 1},
+    "EvictCachedImages.candidates": lambda n: {"digest": digest(n + 1), "size": 1},
     "PutManifest.children": lambda n: digest(n + 1),
     "Target.nodes": lambda n: {"node_id": "", "host": "node0"},
     "Target.keep": lambda n: (f"v{n}", {}),

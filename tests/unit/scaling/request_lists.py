@@ -23,6 +23,8 @@ _VARIABLE_TYPES: dict[tuple[str, str], tuple[type, ...]] = {
         registry_api.PutManifest,
         registry_api.StoredBlobsReport,
         registry_api.CheckBlobReplication,
+        registry_api.CacheUseReport,
+        registry_api.EvictCachedImages,
     ),
     ("worker.api.transport.uploads", "kind"): (),  # found at the calls of read_compressed_json
     ("worker.api.system", "Credentials"): (),  # imported inside the handler

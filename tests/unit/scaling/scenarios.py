@@ -156,6 +156,8 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
         _post(registry_api.PUT_MANIFEST),
     ),
     "StoredBlobsReport": ({"node_id": NODE}, _post(registry_api.REPORT_HELD)),
+    "CacheUseReport": ({"repository": "app"}, _post(registry_api.REPORT_CACHE_USE)),
+    "EvictCachedImages": ({"missing_bytes": 1}, _post(registry_api.EVICT_CACHED_IMAGES)),
     "CheckBlobReplication": ({}, _post(registry_api.CHECK_REPLICATION)),
 }
 # Request types whose handlers need a CA, a running node, deployed services or an external service. Only their parsing is measured.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Protocol
@@ -54,6 +54,9 @@ class ClusterRegistry(Protocol):
 
     def blob_upstream(self, repository: str) -> BlobUpstream:
         """Return the source to use for a repository's blob if no node has the blob in its shared cache."""
+
+    def keep_in_use(self, repository: str, digest: str) -> AbstractContextManager[None]:
+        """Protect an image of the pull-through cache from eviction during the block."""
 
     async def add_local_blob(self, repository: str, digest: str, size: int) -> bool:
         """Add a locally stored blob to a repository without uploading it. Return False if it must be uploaded instead."""
@@ -234,6 +237,12 @@ class ImagePullSource:
 
     async def fetch_root_manifest(self, pins: GcPinSet) -> FetchedManifest:
         """Fetch the manifest or index that the reference names into the store."""
+        manifest = await self._fetch_root_manifest(pins)
+        if self._serving_registry is not None:
+            self._stack.enter_context(self._serving_registry.keep_in_use(self.reference.path, manifest.digest))
+        return manifest
+
+    async def _fetch_root_manifest(self, pins: GcPinSet) -> FetchedManifest:
         digest = self.reference.digest
         if digest and not self.authorized:
             needs_check = digest in self._components.blobs or self._credentials != ANONYMOUS or self._confined

@@ -34,13 +34,19 @@ class RegistryBlobEndpoints:
         headers = {"Content-Type": "application/octet-stream", "Docker-Content-Digest": digest}
         if request.method == "HEAD" and blob.content_digest not in self._content:
             return _head_response(blob, headers)
+        with self._caches.keep_in_use(repository, digest):
+            return await self._send(request, repository, blob, headers)
+
+    async def _send(
+        self, request: web.Request, repository: str, blob: Blob, headers: dict[str, str]
+    ) -> web.StreamResponse:
         cached = self._caches.find(repository)
         upstream = self._caches.blob_upstream(cached) if cached else None
         if blob.size > _STREAMING_THRESHOLD and blob.content_digest not in self._content:
             async with self._content.stream_download(blob.content_digest, blob.size, upstream) as download:
-                return await send_downloading_blob(request, download, blob.size, digest, headers)
+                return await send_downloading_blob(request, download, blob.size, blob.digest, headers)
         async with self._content.local_file(blob.content_digest, blob.size, upstream) as path:
-            return await send_blob_file(request, path, digest, headers)
+            return await send_blob_file(request, path, blob.digest, headers)
 
     async def _find(self, repository: str, digest: str) -> Blob:
         result = await self._metadata.find_blob(repository, digest)

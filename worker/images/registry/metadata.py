@@ -88,6 +88,15 @@ class RegistryMetadataClient:
             type(None),
         )
 
+    async def report_cache_use(self, repository: str, digests: Sequence[str]) -> None:
+        report = registry_api.CacheUseReport(repository=repository, digests=[*digests])
+        await self._call(registry_api.REPORT_CACHE_USE, report, type(None))
+
+    async def evict_cached_images(self, candidates: Sequence[Blob], missing_bytes: int) -> Sequence[str]:
+        """Drop cached images to free some of the candidates, and return the digests of those."""
+        request = registry_api.EvictCachedImages(candidates=[*candidates], missing_bytes=missing_bytes)
+        return (await self._call(registry_api.EVICT_CACHED_IMAGES, request, registry_api.EvictedContent)).digests
+
     async def find_sources(self, digest: str) -> Sequence[BlobSourceReply]:
         """Return the reachable nodes that hold this blob."""
         request = registry_api.FindBlobSources(node_id=self.node_id, digest=digest)

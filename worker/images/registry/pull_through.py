@@ -2,14 +2,14 @@
 
 localhost:5000/NAME/… is fetched once from the registry NAME, stored by the cluster and served even while that registry is
 unreachable. Tags are revalidated periodically with HEAD, which does not count toward pull quotas. Digests are immutable and are
-never revalidated.
+never revalidated. Under disk pressure, unneeded images are dropped (worker/images/registry/cache_evictor.py).
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from datetime import UTC, datetime
 from functools import partial
 from typing import NamedTuple
@@ -37,6 +37,7 @@ from worker.images.distribution.transport import NETWORK_ERRORS, RegistryTranspo
 from worker.images.p2p.body import BatchedBodyReader
 from worker.images.p2p.partial_blob import BlobStream
 from worker.images.registry import manifest_parser, names
+from worker.images.registry.cache_use import CacheUseReporter
 from worker.images.registry.content import RegistryContentStore, ReplicaBlobUpstream
 from worker.images.registry.metadata import RegistryMetadataClient
 
@@ -93,6 +94,7 @@ class PullThroughCache:
         self._transport = RegistryTransport(settings, trusted_endpoints=True)
         self._metadata = metadata
         self._content = content
+        self.uses = CacheUseReporter(metadata)
         self._locks = KeyedLocks()
         self._fetched_queue: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
 
@@ -106,14 +108,22 @@ class PullThroughCache:
             path = f"library/{path}"
         return PullThroughRepository(repository, upstream, ImageReference(domain, path))
 
+    def keep_in_use(self, repository: str, digest: str) -> AbstractContextManager[None]:
+        """Protect a cached manifest or blob from eviction during the block. Other repositories need no protection."""
+        return self.uses.keep_in_use(repository, digest) if self.find(repository) else nullcontext()
+
     # -- manifests
 
     async def get_manifest(
         self, cached: PullThroughRepository, reference: str, stored: Manifest | None
     ) -> Manifest | None:
         """Return the upstream's manifest, or None if not found. If the upstream is down, use the cache or raise Unavailable."""
-        if stored is not None and (names.is_digest(reference) or _is_fresh(stored)):
+        if stored is not None and _is_fresh(stored):
             return stored
+        if stored is not None and names.is_digest(reference):
+            stored = await self._record_use(cached, stored)
+            if stored is not None:
+                return stored
         try:
             return await self._refresh_manifest(cached, reference, has_fallback=stored is not None)
         except RegistryError as rejection:
@@ -127,7 +137,13 @@ class PullThroughCache:
                 f"upstream registry {cached.upstream.name} is unavailable, and {reference} is not cached: {reason}"
             )
         log.info("upstream registry unavailable, serving cached manifest", registry=cached.upstream.name, reason=reason)
+        await self.uses.report(cached.repository, [stored.digest])
         return stored
+
+    async def _record_use(self, cached: PullThroughRepository, stored: Manifest) -> Manifest | None:
+        """Record that a pull starts. Return None if the manifest was evicted just before."""
+        await self.uses.report(cached.repository, [stored.digest])
+        return (await self._metadata.find_manifest(cached.repository, stored.digest)).manifest
 
     async def _refresh_manifest(self, cached: PullThroughRepository, reference: str, *, has_fallback: bool) -> Manifest:
         timeout = asyncio.timeout(REVALIDATION_TIMEOUT if has_fallback else None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
 
 from aiohttp import web
 from aiohttp.typedefs import Middleware
@@ -17,6 +18,7 @@ from worker.images.components import ImageStoreComponents
 from worker.images.p2p.source import BlobUpstream
 from worker.images.registry.base import PeerBlobs, RegistryManagerClient
 from worker.images.registry.blobs import RegistryBlobEndpoints
+from worker.images.registry.cache_evictor import CacheEvictor
 from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.listings import RegistryListingEndpoints
 from worker.images.registry.local_accounts import restrict_builds_to_root
@@ -50,6 +52,7 @@ class ClusterRegistryServer:
         self._uploads = BlobUploadStore(settings.root)
         self._caches = PullThroughCache(settings, self.metadata, self.content)
         self._replicator = BlobReplicator(self.metadata, self.content, retained, components, count_sessions)
+        self.cache_evictor = CacheEvictor(self.metadata, self._replicator, components.garbage)
         self._assignments = Assignments()
 
     def routes(self) -> list[web.RouteDef]:
@@ -67,6 +70,9 @@ class ClusterRegistryServer:
         """Return the source to use for a repository's blob if no node has the blob in its shared cache."""
         cached = self._caches.find(repository)
         return self._caches.blob_upstream(cached) if cached else self.content.replica_upstream()
+
+    def keep_in_use(self, repository: str, digest: str) -> AbstractContextManager[None]:
+        return self._caches.keep_in_use(repository, digest)
 
     async def add_local_blob(self, repository: str, digest: str, size: int) -> bool:
         """Add a local blob to a repository. The caller must pin the blob. Return False for a pull-through cache."""
@@ -110,5 +116,6 @@ class ClusterRegistryServer:
                 ("registry replication", self._replicator.run),
                 ("registry upload cleanup", self._uploads.expire_periodically),
                 ("registry pull-through cache", self._caches.run),
+                ("registry cache use reports", self._caches.uses.run),
             ):
                 group.create_task(run_with_restarts(name, work), name=name)

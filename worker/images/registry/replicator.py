@@ -56,6 +56,7 @@ class BlobReplicator:
         self._confirmed: set[str] = set()  # recently confirmed to be on disk
         self._withdrawn: set[str] = set()  # no longer assigned since the last release
         self._releasable: set[str] = set()  # withdrawn earlier, and still in their grace period
+        self._released = asyncio.Event()
         self._slots = asyncio.Semaphore(MAX_CONCURRENT_FETCHES)
         self.grace_period = GRACE_PERIOD
 
@@ -67,6 +68,26 @@ class BlobReplicator:
                 self._withdrawn.update(digest for digest in self._desired or () if digest not in assignments)
             self._desired = assignments
             self._changed.set()
+
+    def list_held_blobs(self) -> list[BlobAssignment]:
+        return [blob for blob in (self._desired or {}).values() if blob.digest in self._retained]
+
+    def measure_withdrawn_bytes(self, excluding: Collection[str]) -> int:
+        """Return the size of the blobs that are released as soon as their grace period ends."""
+        total = 0
+        for digest in self._releasable | self._withdrawn:
+            if digest in self._retained and digest not in excluding:
+                with suppress(FileNotFoundError):
+                    total += self._components.blobs.path(digest).stat().st_size
+        return total
+
+    async def wait_until_released(self, digests: Collection[str], limit: float) -> None:
+        """Wait up to `limit` seconds until the blobs are withdrawn and deleted."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limit):
+                while any(digest in self._content for digest in digests):
+                    self._released.clear()
+                    await self._released.wait()
 
     async def run(self) -> None:
         """Reconcile the retained blobs with the assignments until canceled."""
@@ -160,3 +181,4 @@ class BlobReplicator:
             await asyncio.to_thread(self._retained.remove, digest)
         if stale:
             await self._components.garbage.collect()
+            self._released.set()
