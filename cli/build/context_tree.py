@@ -13,8 +13,8 @@ from typing import NamedTuple
 from cli.api.errors import CliError
 from cli.build.directory import BuildContextDirectory
 from cli.build.dockerfile_scan import WHOLE_CONTEXT
-from common.fs.file_tree import CHUNK_SIZE, DIGEST_SIZE, TREE_FILE_TYPES, LocalTree, TreeEntry
-from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
+from common.fs.file_tree import DIGEST_SIZE, TREE_FILE_TYPES, LocalTree, TreeEntry, read_scanned_file
+from common.fs.local_files import archive_permissions, to_posix_path
 from common.fs.scan_cache import ScanCache, user_scan_cache_directory
 from common.protocol.content_transfer import MAIN_CONTEXT_DIRECTORY, TREE_CONTEXT_SCHEME
 
@@ -159,13 +159,9 @@ class _ContextScanner:
 
 
 def _digest_file(path: str, status: os.stat_result) -> bytes:
-    """Digest the file up to its scanned size, because a log file may keep growing."""
-    size = status.st_size
     digest = hashlib.sha256()
-    with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
-        while size and (chunk := file.read(min(size, CHUNK_SIZE))):
-            digest.update(chunk)
-            size -= len(chunk)
+    for chunk in read_scanned_file(path, status.st_size):
+        digest.update(chunk)
     return digest.digest()[:DIGEST_SIZE]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import stat
 import tarfile
 from collections.abc import Callable, Iterable, Iterator
@@ -15,6 +16,7 @@ from common.fs.local_files import open_scanned_file
 DIGEST_SIZE = 16  # leading bytes of SHA-256
 NO_DIGEST = bytes(DIGEST_SIZE)
 CHUNK_SIZE = 1 << 18
+_READ_FLAGS = os.O_RDONLY | getattr(os, "O_BINARY", 0)  # Windows translates line endings by default
 _TAR_TYPES = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,
@@ -69,16 +71,26 @@ class LocalTree:
         return read_verified(self.paths[entry.digest], entry)
 
 
+def read_scanned_file(path: str, size: int) -> Iterator[bytes]:
+    """Yield a file up to its scanned size, because a log file may keep growing. Raises OSError."""
+    descriptor = open_scanned_file(path, _READ_FLAGS)
+    try:
+        while size and (chunk := os.read(descriptor, min(size, CHUNK_SIZE))):
+            size -= len(chunk)
+            yield chunk
+    finally:
+        os.close(descriptor)
+
+
 def read_verified(path: str, entry: TreeEntry) -> Iterator[bytes]:
     """Yield an entry's content. Anything appended since the scan is ignored. Raises FileChanged."""
     digest = hashlib.sha256()
     remaining = entry.size
     try:
-        with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
-            while remaining and (chunk := file.read(min(remaining, CHUNK_SIZE))):
-                digest.update(chunk)
-                remaining -= len(chunk)
-                yield chunk
+        for chunk in read_scanned_file(path, entry.size):
+            digest.update(chunk)
+            remaining -= len(chunk)
+            yield chunk
     except OSError as error:
         raise FileChanged(f"cannot read {path}: {error.strerror}") from None
     if remaining or digest.digest()[:DIGEST_SIZE] != entry.digest:

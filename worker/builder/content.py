@@ -18,6 +18,7 @@ from common.protocol.content_transfer import batch_chunks
 from worker.builder.base import BuildContext, preview_cache_prefix
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.file_workers import HelperProcessPool
+from worker.builder.files.content_objects import MAX_PACKED_SIZE
 from worker.builder.files.job_types import CheckOutTreeJob, FindMissingContentJob, ReceiveTreeJob, RecoverContentJob
 
 
@@ -49,7 +50,9 @@ class TreeReceiver:
         async with self._open_store() as store, AsyncExitStack() as mounts, self.builder.helper_pool() as helpers:
             roots = [str(await mounts.enter_async_context(self.builder.mount_image(image))) for image in images]
             max_bytes = self.builder.usable_disk_space()
-            job = RecoverContentJob(do="recover", store=str(store), roots=roots, max_bytes=max_bytes)
+            job = RecoverContentJob(
+                do="recover", store=str(store), roots=roots, max_bytes=max_bytes, max_packed_size=MAX_PACKED_SIZE
+            )
             bitmap: str = await helpers.run(job, request)
         return bitmap
 
@@ -87,7 +90,10 @@ class TreeReceiver:
 
     async def _receive(self, helpers: HelperProcessPool, store: Path, transfer: AsyncIterator[bytes]) -> None:
         max_bytes = self.builder.usable_disk_space()
-        await helpers.run(ReceiveTreeJob(do="receive", store=str(store), tree=self.name, max_bytes=max_bytes), transfer)
+        job = ReceiveTreeJob(
+            do="receive", store=str(store), tree=self.name, max_bytes=max_bytes, max_packed_size=MAX_PACKED_SIZE
+        )
+        await helpers.run(job, transfer)
 
 
 def select_tree_context(tree: BuildContext, name: str) -> BuildContext:

@@ -21,7 +21,13 @@ def recover_content(job: RecoverContentJob, chunks: Iterator[bytes]) -> str:
     requested = _read_request(TarByteReader(chunks))
     sizes = {size for size, _ in requested}
     missing = {prefix for _, prefix in requested}
-    store = ContentStore(Path(job["store"]))
+    store = ContentStore(Path(job["store"]), job.get("max_packed_size", 0))
+    store.add_files(_find_files(job, sizes, missing))
+    return base64.b64encode(encode_bitmap([prefix in missing for _, prefix in requested])).decode()
+
+
+def _find_files(job: RecoverContentJob, sizes: set[int], missing: set[bytes]) -> Iterator[tuple[str, bytes, int]]:
+    """Yield the path, digest and size of each requested file, and remove its prefix from `missing`."""
     stored_bytes = 0
     for entry in _walk_regular_files(job["roots"]):
         size = entry.stat().st_size
@@ -32,9 +38,8 @@ def recover_content(job: RecoverContentJob, chunks: Iterator[bytes]) -> str:
         if digest[:PREFIX_SIZE] in missing:
             stored_bytes += size
             check_space(stored_bytes, job["max_bytes"])
-            store.add_file(entry.path, digest)
+            yield entry.path, digest, size
             missing.remove(digest[:PREFIX_SIZE])
-    return base64.b64encode(encode_bitmap([prefix in missing for _, prefix in requested])).decode()
 
 
 def _read_request(source: TarByteReader) -> list[tuple[int, bytes]]:

@@ -1,8 +1,8 @@
 """Stores the content of one stack's file trees (common/protocol/content_transfer.py). Blocking; runs in helper processes.
 
-    objects/<digest>   one file's content, renamed into place after its digest is verified
+    objects/           the files' contents, each stored after its digest is verified (content_objects.py)
     trees/<name>       the entries of a tree's latest version, and in <name>.previous those of the version before
-    incoming           the file that is being received
+    incoming           the file that is being written
 
 Content that no listed version needs is deleted. The caller has exclusive use of the directory, and content is verified when it is
 read, so nothing is locked or synced. An interrupted transfer leaves its complete files for the next attempt.
@@ -12,18 +12,16 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import os
-import shutil
 import stat
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Set
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from common.development import FREE_SPACE_HINT
 from common.errors import Conflict, InvalidArgument, NoSpace, TooLarge
-from common.fs.file_tree import DIGEST_SIZE, TREE_FILE_TYPES, FileChanged, TreeEntry, read_verified
+from common.fs.file_tree import TREE_FILE_TYPES, FileChanged, TreeEntry, read_scanned_file
 from common.protocol.content_transfer import (
     MAX_RECORD_SIZE,
     MAX_TREE_ENTRIES,
@@ -38,6 +36,7 @@ from common.protocol.context_transfer import (
 )
 from common.text.sizes import format_binary_size
 from worker.builder.files import mirror
+from worker.builder.files.content_objects import ContentObjects
 from worker.builder.files.job_types import CheckOutTreeJob, FindMissingContentJob, ReceiveTreeJob, UpdateMirrorJob
 from worker.images.layer_io import read_magic
 from worker.images.tar.compression import decompress
@@ -48,15 +47,14 @@ _BLOCK_SIZE = 4096  # the least that a file takes on disk
 
 
 class ContentStore:
-    def __init__(self, directory: Path) -> None:
-        self._objects = directory / "objects"
+    def __init__(self, directory: Path, max_packed_size: int = 0) -> None:
+        self._objects_directory = directory / "objects"
         self._trees = directory / "trees"
         self._incoming = directory / "incoming"
+        self._objects = ContentObjects(self._objects_directory, self._incoming, max_packed_size)
 
-    def list_digests(self) -> set[bytes]:
-        if not self._objects.exists():
-            return set()
-        return set(map(bytes.fromhex, os.listdir(self._objects)))
+    def list_digests(self) -> Set[bytes]:
+        return self._objects.list_digests()
 
     def read_tree(self, name: str) -> Iterator[TreeEntry]:
         return _read_entries(self._tree_path(name))
@@ -64,20 +62,21 @@ class ContentStore:
     def read_content(self, entry: TreeEntry) -> Iterator[bytes]:
         """Yield an entry's content. Raises Conflict if it is damaged, so that the client sends it again."""
         try:
-            yield from read_verified(self._object_path(entry.digest), entry)
+            yield from self._objects.read(entry)
         except FileChanged:
-            self._remove_object(entry.digest)
+            self._objects.remove_damaged(entry.digest)
             raise Conflict(f"the stored content of {entry.name!r} does not match its digest: send it again") from None
 
-    def add_file(self, path: str, digest: bytes) -> None:
-        """Copy a file into the store. It is deleted unless the next transfer lists it."""
-        self._objects.mkdir(mode=0o700, exist_ok=True)
-        shutil.copyfile(path, self._incoming)
-        os.rename(self._incoming, self._object_path(digest))
+    def add_files(self, files: Iterable[tuple[str, bytes, int]]) -> None:
+        """Copy files, given as (path, digest, size), into the store. They are deleted unless the next transfer lists them."""
+        self._objects_directory.mkdir(mode=0o700, exist_ok=True)
+        for path, digest, size in files:
+            self._objects.add(digest, size, read_scanned_file(path, size))
+        self._objects.flush()
 
     def receive(self, name: str, source: TarByteReader, max_bytes: int) -> None:
         """Store a decompressed transfer as the tree `name`. Raises InvalidArgument, TooLarge, NoSpace, Conflict and OSError."""
-        self._objects.mkdir(mode=0o700, exist_ok=True)
+        self._objects_directory.mkdir(mode=0o700, exist_ok=True)
         self._trees.mkdir(mode=0o700, exist_ok=True)
         try:
             sizes = self._receive_entries(source)
@@ -109,47 +108,34 @@ class ContentStore:
         self._incoming.rename(path)
 
     def _remove_unused_content(self, name: str, sizes: Mapping[bytes, int]) -> None:
-        unused = self.list_digests() - sizes.keys()
+        unused = set(self.list_digests() - sizes.keys())
         for path in set(self._trees.iterdir()) - {self._tree_path(name)}:
             if path.stat().st_mtime < time.time() - TREE_RETENTION:
                 path.unlink()
             elif unused:
                 with suppress(ValueError):  # a power loss tore the list
                     unused.difference_update(entry.digest for entry in _read_entries(path))
-        for digest in unused:
-            self._remove_object(digest)
+        self._objects.remove(unused)
 
     def _receive_contents(self, source: TarByteReader, sizes: Mapping[bytes, int], missing: set[bytes]) -> None:
+        try:
+            self._receive_objects(source, sizes)
+        except OSError:
+            self._objects.remove(missing)  # this transfer may have filled the disk
+            raise
+        if absent := sizes.keys() - self.list_digests():
+            raise Conflict(f"the content of {len(absent)} files is missing: send the request again with it")
+
+    def _receive_objects(self, source: TarByteReader, sizes: Mapping[bytes, int]) -> None:
         received = set()
         try:
             for digest in _read_records(source):
                 if digest not in sizes or digest in received:
                     raise InvalidArgument("invalid transfer: it has content that is repeated, or that no entry uses")
-                self._receive_object(source, digest, sizes[digest])
+                self._objects.add(digest, sizes[digest], source.read_views(sizes[digest]))
                 received.add(digest)
-        except OSError:
-            for digest in received & missing:  # this transfer may have filled the disk
-                self._remove_object(digest)
-            raise
-        if absent := missing - received:
-            raise Conflict(f"the content of {len(absent)} files is missing: send the request again with it")
-
-    def _receive_object(self, source: TarByteReader, digest: bytes, size: int) -> None:
-        actual = hashlib.sha256()
-        with open(self._incoming, "wb") as file:
-            for view in source.read_views(size):
-                actual.update(view)
-                file.write(view)
-        if actual.digest()[:DIGEST_SIZE] != digest:
-            raise InvalidArgument(f"invalid transfer: a file does not match its digest {digest.hex()}")
-        os.rename(self._incoming, self._object_path(digest))
-
-    def _remove_object(self, digest: bytes) -> None:
-        with suppress(FileNotFoundError):
-            os.unlink(self._object_path(digest))
-
-    def _object_path(self, digest: bytes) -> str:
-        return f"{self._objects}/{digest.hex()}"
+        finally:
+            self._objects.flush()
 
     def _tree_path(self, name: str) -> Path:
         return self._trees / hashlib.sha256(ascii(name).encode()).hexdigest()
@@ -171,7 +157,8 @@ def find_missing(job: FindMissingContentJob, chunks: Iterator[bytes]) -> str:
 
 def receive_tree(job: ReceiveTreeJob, chunks: Iterator[bytes]) -> None:
     source = TarByteReader(decompress(read_magic(chunks), chunks))
-    ContentStore(Path(job["store"])).receive(job["tree"], source, job["max_bytes"])
+    store = ContentStore(Path(job["store"]), job.get("max_packed_size", 0))
+    store.receive(job["tree"], source, job["max_bytes"])
 
 
 def check_out_tree(job: CheckOutTreeJob) -> dict[str, Any]:

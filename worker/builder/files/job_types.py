@@ -99,6 +99,7 @@ class RecoverContentJob(TypedDict):
     store: str
     roots: list[str]
     max_bytes: int
+    max_packed_size: NotRequired[int]  # omitted by daemons up to 0.7.0, which cannot read packs
 
 
 class ReceiveTreeJob(TypedDict):
@@ -106,6 +107,7 @@ class ReceiveTreeJob(TypedDict):
     store: str
     tree: str
     max_bytes: int
+    max_packed_size: NotRequired[int]  # omitted by daemons up to 0.7.0, which cannot read packs
 
 
 class CheckOutTreeJob(TypedDict):
