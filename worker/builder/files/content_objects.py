@@ -16,7 +16,7 @@ import os
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Set
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, lru_cache
 from pathlib import Path
 
 from common.errors import InvalidArgument
@@ -25,6 +25,7 @@ from common.protocol.context_transfer import encode_transfer_record
 
 MAX_PACKED_SIZE = 16 << 10  # bytes of one content
 _PACK_SIZE = 256 << 10  # small, because removing one content rewrites its pack
+_CACHED_PACKS = 16  # contents are mostly read in the order in which they were added
 _TABLE_ROW = struct.Struct(f">{DIGEST_SIZE}sI")
 _MAX_TABLE_SIZE = _PACK_SIZE * _TABLE_ROW.size
 
@@ -40,6 +41,7 @@ class ContentObjects:
         self._max_packed_size = max_packed_size
         self._pending: dict[bytes, bytes] = {}
         self._pending_size = 0
+        self._read_pack = lru_cache(_CACHED_PACKS)(_read_or_empty)
 
     def list_digests(self) -> Set[bytes]:
         return self._locations.keys()
@@ -121,15 +123,8 @@ class ContentObjects:
         return _parse_table(pack, table)
 
     def _read_packed(self, location: _Location) -> bytes:
-        """Return the unverified content, which is empty if the pack is unreadable."""
         pack, offset, size = location
-        with suppress(OSError):
-            descriptor = os.open(self._path(pack), os.O_RDONLY)
-            try:
-                return os.pread(descriptor, size, offset)
-            finally:
-                os.close(descriptor)
-        return b""
+        return self._read_pack(self._path(pack))[offset : offset + size]
 
     def _is_intact_in_pack(self, digest: bytes) -> bool:
         location = self._locations[digest]
@@ -137,13 +132,10 @@ class ContentObjects:
 
     def _rewrite_pack(self, pack: str) -> None:
         """Keep only the contents that are still located in the pack. It is deleted first, so that this needs no free space."""
-        table = self._read_table(pack)
-        data = Path(self._path(pack)).read_bytes() if table else b""
         contents = {}
-        for digest, location in table.items():
+        for digest, location in self._read_table(pack).items():
             if self._locations.get(digest) == location:
-                _, offset, size = location
-                contents[digest] = data[offset : offset + size]
+                contents[digest] = self._read_packed(location)
                 del self._locations[digest]
 
         self._unlink(pack)
@@ -170,11 +162,20 @@ class ContentObjects:
         os.rename(self._incoming, self._path(name))
 
     def _unlink(self, name: str) -> None:
+        self._read_pack.cache_clear()  # a repaired pack can have the same name
         with suppress(FileNotFoundError):
             os.unlink(self._path(name))
 
     def _path(self, name: str) -> str:
         return f"{self._directory}/{name}"
+
+
+def _read_or_empty(path: str) -> bytes:
+    """Return a file's bytes. An unreadable file is empty, so its contents fail verification."""
+    try:
+        return Path(path).read_bytes()
+    except OSError:
+        return b""
 
 
 def _parse_table(pack: str, table: bytes) -> dict[bytes, _Location]:
