@@ -76,7 +76,8 @@ class LogsApi(Endpoints):
         return await self._stream_service_logs(request, services, belongs, framed=True, archives=archives)
 
     async def task_logs(self, request: web.Request) -> web.StreamResponse:
-        return await self._stream_logs(request, [require_object(self._context.view, Task, request.match_info["id"])])
+        task = require_object(self._context.view, Task, request.match_info["id"])
+        return await self._stream_logs(request, [task] if task.node_id else [])
 
     async def _stream_service_logs(
         self,

@@ -702,6 +702,14 @@ async def test_logs_require_stdout_or_stderr(manager: Api) -> None:
     assert (await manager.call("GET", "/services/web/logs", stdout="1"))[0] == 200
 
 
+async def test_task_without_a_node_has_an_empty_log(manager: Api) -> None:
+    await create_and_settle(manager)
+    task = next(task for task in manager.store.view().all(Task) if not task.node_id)
+    status, body = await manager.call("GET", f"/tasks/{task.id}/logs", stdout="1", stderr="1")
+    assert status == 200
+    assert not body
+
+
 async def test_task_without_spec_is_returned_with_a_container_spec(manager: Api) -> None:
     """The Docker client assumes that every task has a ContainerSpec."""
     view = manager.store.view()
