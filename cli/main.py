@@ -11,6 +11,7 @@ import click
 from cli import catalog, suggest
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_DAEMON, EXIT_INTERRUPTED, CliError
+from cli.command_line import record_command_arguments
 from cli.commands.completion import run_shell_completion
 from cli.endpoint import ConnectionOptions
 from cli.escape import escape_controls_keep_newlines
@@ -112,6 +113,7 @@ def _dispatch(args: list[str], client: DaemonClient | None) -> int:
     try:
         with shoal.make_context("shoal", args) as ctx:
             ctx.meta[_CLIENT_KEY] = client
+            record_command_arguments(ctx, args)
             shoal.invoke(ctx)
     except click.exceptions.Exit as early_exit:
         return early_exit.exit_code

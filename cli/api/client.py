@@ -57,6 +57,10 @@ class DaemonClient:
         self._prefetched: dict[str, HttpExchange] = {}  # by path with query
 
     @property
+    def endpoint(self) -> Endpoint:
+        return self._endpoint
+
+    @property
     def host(self) -> str:
         """The daemon's hostname, as seen from this machine."""
         if self._endpoint.ssh is not None:

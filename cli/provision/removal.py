@@ -62,6 +62,7 @@ class NodeData(NamedTuple):
     syncing_targets: list[str]
     moving_volumes: list[str]
     image_waits: list[ImageWaitJson]
+    platform_stops: list[str]
 
 
 def plan_removals(
@@ -130,15 +131,19 @@ def fetch_node_data(manager: DaemonClient, node_id: str, *, images: bool = True,
         response.get("SyncingTargets", []),
         response.get("MovingVolumes", []),
         response.get("ImageWaits", []),
+        response.get("PlatformStops", []),
     )
 
 
 def check_node_data(
     manager: DaemonClient, removal: NodeRemoval, *, force: bool, images: bool, drain: Sequence[str] = ()
 ) -> Iterator[Finding]:
-    """Report the data that only this node has. With `force`, the findings are warnings."""
-    for text in fetch_node_data(manager, removal.node.id, images=images, drain=drain).warnings:
+    """Report the data that only this node has, which with `force` is only a warning, and the services that its drain would stop."""
+    data = fetch_node_data(manager, removal.node.id, images=images, drain=drain)
+    for text in data.warnings:
         yield Finding(removal.name, text, WARNING if force else ERROR)
+    for text in data.platform_stops:
+        yield Finding(removal.name, text, WARNING)
 
 
 class _ImageWaits:

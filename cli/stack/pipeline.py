@@ -139,6 +139,7 @@ class Deploy:
             lambda: self._sender.plan(self._images.predict())["Steps"],
             self._images.describe_unfetched,
             lambda: self._sender.find_removed_services(self._images.predict()),
+            self._images.predict_platforms,
         )
         return DeployedStack(self._node, self._checkout.project, forecast, spared_services)
 

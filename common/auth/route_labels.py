@@ -39,6 +39,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/stacks/{name}/follow/settings": "configure stacks to follow repositories",
     "/stacks/{name}/images": "build images",
     "/stacks/{name}/paths": "view how project paths are deployed",
+    "/stacks/{name}/platforms": "build images",
     "/stacks/{name}/run": "run one-off commands",
     "/stacks/{name}/variables/values": "read the values of variables",
     "/stacks/{name}/variables": "manage variables",

@@ -230,6 +230,7 @@ POST   /shoal/v1/cluster/stacks/{name}/images        deploy              manager
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers
 GET    /shoal/v1/cluster/logs                        deploy view         managers
 GET    /shoal/v1/cluster/stacks/{name}/paths         deploy              managers
+GET    /shoal/v1/cluster/stacks/{name}/platforms     deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/rollback      deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/run           deploy
 DELETE /shoal/v1/cluster/stacks/{name}/services      deploy              managers

@@ -61,3 +61,28 @@ class ImageBuildsJson(TypedDict):
     Published: bool
     Builds: list[ImageBuildJson]
     DeployedBuilds: NotRequired[list[ImageBuildJson]]
+
+
+class NodePlatformJson(TypedDict):
+    ID: str
+    Platform: str
+    Availability: str
+    IsLost: bool  # it has been down for longer than a reboot takes
+    Unmet: list[str]  # the request's constraints that it does not satisfy
+
+
+class ServicePlatformJson(TypedDict):
+    """Describes a deployed service. A platform is "" if it is unknown."""
+
+    Platform: str
+    ImagePlatform: str  # of the last deploy's image, which may have been rolled back
+    DeclaredPlatform: str  # the key `platform` in the last deploy
+    Holders: list[str]  # the IDs of the nodes that run its tasks or have its data
+    VolumeNodes: int  # the number of nodes that its most replicated volume is on
+
+
+class BuildPlatformsJson(TypedDict):
+    """Describes the response of GET /cluster/stacks/{name}/platforms. `Services` is by compose key."""
+
+    Nodes: list[NodePlatformJson]
+    Services: dict[str, ServicePlatformJson]

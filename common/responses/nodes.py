@@ -39,6 +39,7 @@ class NodeDataJson(DataLossWarningsJson):
     SyncingTargets: NotRequired[list[str]]
     MovingVolumes: NotRequired[list[str]]
     ImageWaits: NotRequired[list[ImageWaitJson]]
+    PlatformStops: NotRequired[list[str]]
 
 
 class ClusterContainersJson(TypedDict):

@@ -17,6 +17,7 @@ from manager.api.cluster.nodes import NodesApi
 from manager.api.cluster.ok_to_stop import NodeOkToStopApi
 from manager.api.cluster.swarm import SwarmApi
 from manager.api.data_path.encryption import EncryptionApi
+from manager.api.images.build_platforms import BuildPlatformsApi
 from manager.api.images.image_builds import ImageBuildsApi
 from manager.api.images.old_builds import OldBuildsApi
 from manager.api.images.registry import RegistryApi
@@ -76,6 +77,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         ConfigsApi,
         StacksApi,
         ImageBuildsApi,
+        BuildPlatformsApi,
         StackBuildsApi,
         StackRemovalApi,
         StackVariablesApi,

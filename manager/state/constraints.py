@@ -14,12 +14,12 @@ from functools import lru_cache
 from common.errors import InvalidArgument
 from common.model import Node
 from common.model.shared import Platform
+from common.text.platforms import normalize_architecture
 
 _KEY_PATTERN = re.compile(r"[a-z_][a-z0-9\-_.]+", re.IGNORECASE)
 _VALUE_PATTERN = re.compile(r"[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+", re.IGNORECASE)
 NODE_ATTRIBUTES = ("node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch")
 _LABEL_PREFIXES = ("node.labels.", "engine.labels.")
-_GO_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i386": "386", "i686": "386"}
 AttributeGetter = Callable[[Node], str | None]
 
 
@@ -62,8 +62,8 @@ def fits_platform(node: Node, platforms: list[Platform]) -> bool:
     )
 
 
-def normalize_architecture(name: str) -> str:
-    return _GO_ARCHITECTURES.get(name.lower(), name.lower())
+def format_platform(platform: Platform) -> str:
+    return f"{platform.os or 'linux'}/{normalize_architecture(platform.architecture)}"
 
 
 def _validate_key_and_value(text: str, raw_key: str, value: str) -> str:

@@ -10,6 +10,7 @@ import click
 
 from cli.build.ssh_agents import parse_ssh_agent
 from cli.commands.compose.group import progress_option, set_progress_mode
+from cli.commands.compose.push import check_single_platforms, push_builds
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.escape import echo
@@ -82,10 +83,10 @@ def build(
     project = load_current_project(session, names)
     project = project if with_dependencies else project._replace(only=project.options.services)
     args = {name: value if equals else None for name, equals, value in (text.partition("=") for text in build_arg)}
+    if push:
+        check_single_platforms(project)
     built = build_services(session, project, args, no_cache=no_cache, pull=pull, quiet=quiet, agents=dict(agents))
     if push:
-        from cli.commands.compose.push import push_builds
-
         push_builds(DeployTargetNode(session.client), project, built, quiet=quiet)
 
 

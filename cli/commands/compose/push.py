@@ -9,6 +9,7 @@ import click
 
 from cli.api.errors import CliError
 from cli.api.urls import image_api_path
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.credentials import image_auth_headers
 from cli.escape import echo
@@ -32,6 +33,7 @@ from cli.stack.checkout.shared_images import built_image_name
 from cli.stack.current import load_current_project
 from cli.stack.deployed.deployed_images import Image, fetch_revisions
 from cli.stack.deployed.node import DeployTargetNode
+from common.compose.errors import ComposeError
 from common.notation.references import split_image_reference
 from common.notation.times import timestamp_seconds
 from common.text.image_reference import parse_reference
@@ -49,6 +51,7 @@ def push(
     """Pushes your latest build of each service that has both `build` and `image`, under that name and its `build.tags`."""
     project = load_current_project(session, names)
     project = project if include_deps else project._replace(only=project.options.services)
+    check_single_platforms(project)
     node = DeployTargetNode(session.client)
     inputs = BuildInputs(project, plan_builds(project))
     records = BuildRecords(node, project, inputs, fetch_revisions(node.client, project.name))
@@ -58,6 +61,16 @@ def push(
         with _tolerating_failure(ignore_push_failures):
             built[name] = _find_own_build(node, project, records, name)
     push_builds(node, project, built, quiet=quiet, ignore_failures=ignore_push_failures)
+
+
+def check_single_platforms(project: ComposeProject) -> None:
+    """Raise CliError instead of publishing one platform under a name whose users expect several."""
+    builds = plan_builds(project)
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        for name in _list_publishable(project):
+            if len(builds[name].platforms) > 1:
+                problem = "multi-platform builds are not supported: specify one platform to push the image"
+                raise ComposeError(f"services.{name}.build.platforms", problem)
 
 
 def _list_publishable(project: ComposeProject) -> list[str]:

@@ -8,12 +8,14 @@ from typing import Any
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.errors import CliError
+from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.commands.node.inspect import fetch_node
+from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.types import LABEL
 from cli.names.arguments import name_argument, names_argument
+from cli.provision.removal import fetch_node_data
 from cli.provision.saved_context import refresh_context
 from cli.session import CliSession
 from cli.show.objects import for_each_name
@@ -56,8 +58,18 @@ def update(
         spec["Role"] = role or spec["Role"]
 
     announce_remote_target(session, "Node", name)
+    warnings = _fetch_drain_warnings(session.client, name) if availability == "drain" else []
     _update_node_spec(session.client, name, apply_options)
+    for text in warnings:
+        echo(f"WARNING: {escape_control_chars(text)}", err=True)
     print(name)
+
+
+def _fetch_drain_warnings(client: DaemonClient, name: str) -> list[str]:
+    try:
+        return fetch_node_data(client, fetch_node(client, name)["ID"], images=False).platform_stops
+    except ApiError:  # Docker Engine lacks the endpoint, and the update reports any other cause
+        return []
 
 
 def _update_node_spec(client: DaemonClient, name: str, change: Callable[[Spec], None]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
@@ -53,14 +53,20 @@ _QUERY_FIELDS: dict[str, tuple[str, ValueParser]] = {
 }
 _BUILD_KEYS = (
     *_QUERY_FIELDS, "context", "dockerfile", "dockerfile_inline", "args", "secrets", "tags", "platforms", "additional_contexts", "ssh",
+    "cache_to", "provenance",
 )  # fmt: skip
 
 
 class ServiceImageBuild(NamedTuple):
-    """Holds one service's build request. `query` is for POST /build. Contexts in `sources` may still be "service:NAME"."""
+    """Holds one service's build request. `query` is for POST /build. Contexts in `sources` may still be "service:NAME".
+
+    `platforms` is `build.platforms`, and `ignored_settings` has a warning for each setting that has no effect.
+    """
 
     sources: BuildSources
     query: dict[str, Any]
+    platforms: tuple[str, ...] = ()
+    ignored_settings: tuple[str, ...] = ()
 
     @property
     def services_used_as_contexts(self) -> dict[str, str]:
@@ -165,8 +171,6 @@ def _parse_build(value: Any, compose: MergedComposeFiles, where: str) -> Service
     reject_ciphertext(arguments, f"{where}.args")
     query["buildargs"] = json.dumps(arguments)
     platforms = as_str_list(config.get("platforms"), f"{where}.platforms")
-    if len(platforms) > 1:
-        raise ComposeError(f"{where}.platforms", "multi-platform builds are not supported: specify one platform")
     inline = (
         as_str(config["dockerfile_inline"], f"{where}.dockerfile_inline") if config.get("dockerfile_inline") else None
     )
@@ -179,9 +183,19 @@ def _parse_build(value: Any, compose: MergedComposeFiles, where: str) -> Service
         _parse_contexts(config.get("additional_contexts"), compose, f"{where}.additional_contexts"),
         _parse_ssh_agents(config.get("ssh"), compose, f"{where}.ssh"),
     )
-    platform = {"platform": platforms[0]} if platforms else {}
+    platform = {"platform": platforms[0]} if len(platforms) == 1 else {}
     tags = [] if compose.preview_group else as_str_list(config.get("tags"), f"{where}.tags")  # they are production's
-    return ServiceImageBuild(sources, query | platform | {"t": tags})
+    ignored = tuple(_describe_ignored_settings(config, where))
+    return ServiceImageBuild(sources, query | platform | {"t": tags}, tuple(platforms), ignored)
+
+
+def _describe_ignored_settings(config: Mapping[str, Any], where: str) -> Iterator[str]:
+    """Omit an inline cache and disabled provenance, which describe every build."""
+    destinations = as_str_list(config.get("cache_to"), f"{where}.cache_to")
+    if any("type=inline" not in text.split(",") for text in destinations):
+        yield "build.cache_to is ignored, because the build cache stays on the cluster"
+    if str(config.get("provenance") or "false").lower() != "false":
+        yield "build.provenance is ignored, because images get no attestations"
 
 
 def _parse_secret(value: Any, compose: MergedComposeFiles, where: str) -> tuple[str, bytes]:

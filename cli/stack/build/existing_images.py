@@ -17,6 +17,7 @@ from cli.stack.build.image_sources import without_published_builds
 from cli.stack.build.images import build_project_images, find_tagged_build, name_unbuilt_images, target_image_name
 from cli.stack.build.inputs import BuildInputs
 from cli.stack.build.plan import ImagePlan, ProjectImages
+from cli.stack.build.platforms import BuildPlatforms
 from cli.stack.build.records import BuildRecords, ServiceBuilds, record_builds
 from cli.stack.build.running_images import fetch_running_images, replace_rolled_back_images
 from cli.stack.checkout.shared_images import (
@@ -66,7 +67,8 @@ class MissingImagePlan(ImagePlan):
     def _existing(self) -> ChosenImages:
         if self._rebuild or not self._builds:
             return ChosenImages({}, {})
-        return _ExistingImages(self._node, self._project, self._inputs).choose([*self._builds])
+        platforms = BuildPlatforms(self._node, self._project, self._builds)
+        return _ExistingImages(self._node, self._project, self._inputs, platforms).choose([*self._builds])
 
     @property
     def has_pending_builds(self) -> bool:
@@ -105,8 +107,11 @@ class MissingImagePlan(ImagePlan):
 
 
 class _ExistingImages:
-    def __init__(self, node: DeployTargetNode, project: ComposeProject, inputs: BuildInputs) -> None:
+    def __init__(
+        self, node: DeployTargetNode, project: ComposeProject, inputs: BuildInputs, platforms: BuildPlatforms
+    ) -> None:
         self._node = node
+        self._platforms = platforms
         self._project = project
         self._revisions = fetch_revisions(node.client, project.name)
         self._records = BuildRecords(node, project, inputs, self._revisions)
@@ -114,16 +119,22 @@ class _ExistingImages:
     def choose(self, builders: list[str]) -> ChosenImages:
         builds = {name: self._records.find(name, skips_other_commits=True) for name in builders}
         own = {name: image for name in builders if (image := self._find_own(name, builds[name]))}
+        own = {name: image for name, image in own.items() if not self._has_wrong_platform(name, image)}
         images = {**own}
         builder_by_service = {name: name for name in builders} | find_image_building_services(self._project)
         for name, builder in builder_by_service.items():
-            if builder not in own and (image := self._find_deployed(name, builder)):
+            image = None if builder in own else self._find_deployed(name, builder)
+            if image and not self._has_wrong_platform(builder, image):
                 images[name] = image
 
         for name, recorded in builds.items():
             if recorded and (note := self._describe_choice(name, recorded, images.get(name))):
                 echo(escape_control_chars(f"{name}: {note}"), err=True)
         return ChosenImages(images, own)
+
+    def _has_wrong_platform(self, builder: str, image: Image) -> bool:
+        is_deployed = bool(self._revisions) and image == read_deployed_image(self._revisions[-1], builder).pin
+        return is_deployed and self._platforms.needs_other_image(builder)
 
     def _find_own(self, name: str, builds: ServiceBuilds | None) -> Image | None:
         if builds is None:

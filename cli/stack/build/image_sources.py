@@ -33,6 +33,7 @@ from cli.stack.build.images import (
 )
 from cli.stack.build.inputs import BuildInputs
 from cli.stack.build.plan import ImagePlan, ProjectImages
+from cli.stack.build.platforms import BuildPlatforms
 from cli.stack.build.prebuilt_images import choose_prebuilt_image
 from cli.stack.build.records import BuildRecords, RecordedBuild
 from cli.stack.checkout.shared_images import normalize_image_name
@@ -103,6 +104,9 @@ class ChangedImagePlan(ImagePlan):
             return self._prebuilt
         return {name: self._selection.predict_image(name) for name in self._selection.states} | self._repeated
 
+    def predict_platforms(self) -> dict[str, str]:
+        return {} if self._flags.no_build else self._selection.platforms.predict()
+
     def annotate(self, plan: Plan) -> Plan:
         if self._flags.no_build:
             return plan
@@ -110,6 +114,9 @@ class ChangedImagePlan(ImagePlan):
             for field in (*step.get("Fields", ()), *step.get("Shown", ())):
                 if UNBUILT_DIGEST in (value := field.get("New", "")):
                     field["New"] = value.replace(f"@{UNBUILT_DIGEST}", " (to be built)")
+
+        if warnings := [*self._selection.platforms.describe_warnings()]:
+            plan["Notes"] = [*(plan.get("Notes") or ()), *warnings]
 
         if unknown := [*self._selection.find_services(_ImageState.UNKNOWN), *self._repeated]:
             note = f"Images were not built, so this plan may not include image changes for: {', '.join(unknown)}"
@@ -160,6 +167,11 @@ class _ImageSelection:
         self.published = [name for name in sources if sources[name] is _Source.EXISTING or name in found]
 
     @cached_property
+    def platforms(self) -> BuildPlatforms:
+        project = self.project_without_published_builds()
+        return BuildPlatforms(self._node, project, plan_builds(project) if self.published else self.builds)
+
+    @cached_property
     def states(self) -> dict[str, _ImageState]:
         """The state of each image that the cluster builds, by service."""
         names = [name for name in self.builds if name not in self.published]
@@ -179,7 +191,7 @@ class _ImageSelection:
         return states
 
     def _find_unchanged_build(self, name: str, bases: Collection[_ImageState]) -> RecordedBuild | None:
-        if any(base.needs_build for base in bases):
+        if any(base.needs_build for base in bases) or self.platforms.needs_other_image(name):
             return None
         build = self._records.find_unchanged_build(name)
         return build if build and self._can_skip_build(name, build.inputs) else None
@@ -228,7 +240,7 @@ class _ImageSelection:
         builds = [each for each in history if self._is_build_of(each, target)]
         recorded = [each for each in builds if each.build_inputs]
         candidates = [each.pin for each in recorded if self.inputs.matches(name, each.build_inputs)]
-        if not candidates:
+        if not candidates or self.platforms.needs_other_image(name):
             return None
 
         latest = find_latest_build(self._node, target)
@@ -240,6 +252,8 @@ class _ImageSelection:
         target = target_image_name(self._node, self._project, name)
         deployed = self._find_deployed(name)
         if not self._is_build_of(deployed, target) or self._have_inputs_changed(name):
+            return _ImageState.CHANGED
+        if self.platforms.needs_other_image(name):
             return _ImageState.CHANGED
         return _ImageState.UNCHANGED if self._can_skip_build(name, deployed.build_inputs) else _ImageState.UNKNOWN
 

@@ -15,13 +15,16 @@ from cli.build.directory import DockerfileNotFound
 from cli.build.request import ContextUpload, stream_build
 from cli.compose.find import ComposeProject
 from cli.credentials import encode_auth_header
+from cli.escape import escape_control_chars
 from cli.image_digest import distribution_api_path, resolve_image_digest
 from cli.show.build import BuildDisplay, BuildStepProgress, PlainBuildDisplay
 from cli.show.progress import format_progress_bar
 from cli.show.status_area import StatusLines
 from cli.stack.build.config import ServiceImageBuild, plan_builds
 from cli.stack.build.inputs import BuildInputs, ContextScope
+from cli.stack.build.other_manager import suggest_other_manager
 from cli.stack.build.plan import ImagePlan, ProjectImages
+from cli.stack.build.platforms import BuildPlatforms
 from cli.stack.checkout.shared_images import built_image_name, find_image_building_services, find_required_builders
 from cli.stack.commit.request import validate_project
 from cli.stack.deployed.node import DeployTargetNode
@@ -35,6 +38,10 @@ from common.reasons import ErrorCode
 from common.text.image_reference import DEFAULT_DOMAIN, parse_reference
 
 EXIT_BUILD_FAILED = 17  # same code as Docker Compose
+
+
+class _ForeignProgramError(BuildError):
+    """Reports that a step ran a program for another architecture."""
 
 
 def build_project_images(
@@ -51,9 +58,12 @@ def build_project_images(
     """
     builds = plan_builds(project)
     results = dict(unchanged or {})
-    pending = {name: build for name, build in builds.items() if name not in results}
+    pending = [name for name in builds if name not in results]
     if builds:
         _check_distributable(node, builds)
+    platforms = BuildPlatforms(node, project, builds)
+    for warning in platforms.describe_warnings():
+        lines.print_above(f"WARNING: {escape_control_chars(warning)}")
     if not pending:
         return results
 
@@ -67,8 +77,13 @@ def build_project_images(
 
     images |= {name: pin_image(*result) for name, result in results.items()}
     builder = _ProjectBuilder(node, project, lines, inputs or BuildInputs(project, builds), images, preview_id)
-    for name, build in pending.items():
-        results[name] = builder.build_and_publish(name, build)
+    for name in pending:
+        try:
+            results[name] = builder.build_and_publish(name, platforms.apply(name))
+        except _ForeignProgramError as error:
+            if platform := platforms.find_foreign_platform(name):
+                raise CliError(f"{error.message}\n{suggest_other_manager(node, platform)}", EXIT_BUILD_FAILED) from None
+            raise
     lines.finish()
     return results
 
@@ -306,10 +321,16 @@ def _build_image(
         for event in events:
             if event.get("error"):
                 detail = event.get("errorDetail") or {}
-                raise BuildError(str(event["error"]), EXIT_BUILD_FAILED, detail.get("reason", ""))
+                error_type = _ForeignProgramError if _has_run_foreign_program(display, event) else BuildError
+                raise error_type(str(event["error"]), EXIT_BUILD_FAILED, detail.get("reason", ""))
             id = (event.get("aux") or {}).get("ID") or id
             display.handle_event(event)
     return id
+
+
+def _has_run_foreign_program(display: BuildDisplay, error: Mapping[str, Any]) -> bool:
+    output = display.failed_step.lines if display.failed_step else []
+    return any("exec format error" in line.lower() for line in (str(error["error"]), *output))
 
 
 def _push_image(client: DaemonClient, image: str, service: str, lines: StatusLines) -> tuple[str, str]:

@@ -37,6 +37,10 @@ class ImagePlan:
         """Return the images for a dry run, without building."""
         return self._images
 
+    def predict_platforms(self) -> Mapping[str, str]:
+        """Return the platforms that a dry run cannot infer for unbuilt images, by service."""
+        return {}
+
     def annotate(self, plan: Plan) -> Plan:
         """Show in the plan of a dry run what `predict` could not know."""
         return plan

@@ -23,7 +23,7 @@ from cli.stack.deployed.backup_notes import find_backup_notes
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack
 from common.compose.errors import ComposeError
-from common.compose.images import FOLLOW_ALL, KEEP_IF_STRICT, KEEP_OFFICIAL
+from common.compose.images import FOLLOW_ALL, KEEP_IF_STRICT, KEEP_OFFICIAL, UNBUILT_DIGEST
 from common.compose.names import Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
 from common.composefile.normalize import legacy_normalized_services, normalize_project
@@ -57,7 +57,7 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
             for name, service in services.items()
         }
 
-    images = {name: {"Digest": digest} for name, (_, digest) in built.items()}
+    images = {name: _pin_image(stack, name, digest) for name, (_, digest) in built.items()}
     legacy = prepare_services(legacy_normalized_services(project.compose, sections, local_node))
     with_paths = stack.path_plan.project if stack.path_plan else sections
     prepared = {**with_paths, "services": prepare_services(with_paths["services"])}
@@ -84,6 +84,14 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
     only = [*(stack.sent_project or project).only]
     inactive = [*project.inactive, *sorted(stack.spared_services)]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
+
+
+def _pin_image(stack: DeployedStack, name: str, digest: str) -> dict[str, Any]:
+    """The daemon adds the platforms of an image that exists."""
+    if digest != UNBUILT_DIGEST or name not in stack.planned_platforms:
+        return {"Digest": digest}
+    system, _, architecture = stack.planned_platforms[name].partition("/")
+    return {"Digest": digest, "Platforms": [{"OS": system, "Architecture": architecture}]}
 
 
 def _prepare_service(service: dict[str, Any], built: tuple[str, str] | None) -> dict[str, Any]:

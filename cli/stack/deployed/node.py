@@ -10,6 +10,8 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.node_info import is_development_node
 from cli.api.urls import stack_api_path, with_query
+from cli.names.older_managers import is_older_manager_error
+from cli.stack.deployed.platform_request import platforms_target
 from common.composefile.bind_mounts import first_relative_bind_source, project_bind_sources
 from common.composefile.load import MergedComposeFiles
 from common.composefile.normalize import LocalNode
@@ -17,6 +19,7 @@ from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 from common.projectfiles.deployed import DeployedPaths
 
 if TYPE_CHECKING:
+    from common.responses.builds import BuildPlatformsJson
     from common.responses.nodes import FileStampJson
     from common.responses.project_files import DeployedPathsJson
     from common.responses.stacks import StackSummaryJson
@@ -31,6 +34,7 @@ class DeployTargetNode:
         self._stamps_before_request: dict[str, str] = {}
         self._deployed_paths: dict[str, DeployedPaths] = {}
         self._summaries: dict[str, StackSummaryJson] = {}
+        self._platforms: dict[str, BuildPlatformsJson] = {}
 
     def fetch_stack_summary(self, stack: str) -> StackSummaryJson:
         """Return the stack as it was before this deployment, or {} if it is new."""
@@ -44,10 +48,27 @@ class DeployTargetNode:
                 self._summaries[stack] = {}  # the command reports any other cause than a new stack
         return self._summaries[stack]
 
+    def fetch_build_platforms(self, stack: str, compose: MergedComposeFiles) -> BuildPlatformsJson:
+        """Return the platforms of the nodes and of the stack's services. Managers before 0.8.0 report none."""
+        target = platforms_target(stack, compose)
+        if target not in self._platforms:
+            try:
+                platforms: BuildPlatformsJson = self.client.get(platforms_target(stack, compose))
+            except ApiError as error:
+                if error.status != 404 and not is_older_manager_error(error):
+                    raise
+                platforms = {"Nodes": [], "Services": {}}
+            self._platforms[target] = platforms
+        return self._platforms[target]
+
     @cached_property
     def _info(self) -> dict[str, Any]:
         info: dict[str, Any] = self.client.get("/info")
         return info
+
+    @property
+    def id(self) -> str:
+        return str((self._info.get("Swarm") or {}).get("NodeID") or "")
 
     @property
     def registry(self) -> str:

@@ -10,6 +10,7 @@ from cli.compose.find import ProjectLoader
 from cli.stack.checkout.variables import stored_values_path
 from cli.stack.deployed.backup_notes import list_backup_requests
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.deployed.platform_request import platforms_target
 from common.errors import InvalidArgument
 
 
@@ -21,7 +22,7 @@ def prefetch_deploy_state(node: DeployTargetNode, loader: ProjectLoader) -> Abst
     with suppress(CliError, InvalidArgument):  # loading the project reports it
         compose = loader.read_uninterpolated()
         if any(service.get("build") for service in compose["services"].values()):
-            targets.append(stack_path)
+            targets += [stack_path, platforms_target(stack, compose)]
         targets += node.prepare_path_requests(stack, compose)
         targets += list_backup_requests(stack, compose["volumes"])
     return node.client.prefetch(targets)

@@ -36,6 +36,7 @@ class Forecast(NamedTuple):
     list_steps: Callable[[], list[Step]] = list
     describe_unfetched: Callable[[], list[str]] = list
     list_removed: Callable[[], list[str] | None] = list
+    predict_platforms: Callable[[], Mapping[str, str]] = dict
 
 
 def is_own_development_stack(node: DeployTargetNode, deployed: StackSummaryJson, directory: str) -> bool:
@@ -227,6 +228,11 @@ class DeployedStack:
     def planned_steps(self) -> list[Step]:
         """The steps of a dry run."""
         return self._forecast.list_steps() if self.sent_project else []
+
+    @cached_property
+    def planned_platforms(self) -> Mapping[str, str]:
+        """The platforms of unbuilt images, by service, if a dry run would assume others."""
+        return self._forecast.predict_platforms()
 
     @cached_property
     def unfetched_build_inputs(self) -> list[str]:

@@ -84,6 +84,12 @@ def _find_failed_task(client: DaemonClient, service: Service) -> str:
     return str(max(failed, key=lambda task: task["CreatedAt"])["ID"]) if failed else ""
 
 
+def _suggest_placement_change(failure: ServiceFailure) -> str:
+    if "unsupported platform" in failure.reason:
+        return "use an image for another node's platform, or add a node of the image's platform"
+    return "lower the service's reservations, relax its constraints or add a node"
+
+
 def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[str]:
     deployed = [failure for failure in failed.failures if failure.service is not None]
     if not deployed:
@@ -104,7 +110,7 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
     elif cause == Reason.NODE_DOWN:
         yield f"Next: bring the node back (see `shoal node ls`), then {retry}."
     elif cause == Reason.NO_SUITABLE_NODE:
-        yield f"Next: lower the service's reservations, relax its constraints or add a node, then {retry}."
+        yield f"Next: {_suggest_placement_change(first)}, then {retry}."
     elif failed.heading:
         yield f"Next: the deploy continues in the background; follow it with `shoal status {failed.stack}`."
     elif is_commit:

@@ -15,10 +15,14 @@ import { runWithToast } from "../ui/toast";
 import { formatCount, formatBytes } from "../ui/units";
 import { NodeCharts } from "../usage/charts";
 import { NodeDisk } from "./disk";
-import { fetchDataLossWarnings, updateNode } from "./requests";
+import { fetchDataLossWarnings, fetchDrainWarnings, updateNode } from "./requests";
 
 async function drain(node: Node, running: number): Promise<void> {
-  const text = `${formatCount(running, "task")} will be stopped and rescheduled on other nodes. The node receives no new tasks until you activate it.`;
+  const warnings = await fetchDrainWarnings(node.id);
+  const text = [
+    `${formatCount(running, "task")} will be stopped and rescheduled on other nodes. The node receives no new tasks until you activate it.`,
+    ...warnings.map((warning) => `Warning: ${warning}.`),
+  ].join(" ");
   if (await askConfirmation({ title: `Drain ${node.name}?`, text, action: "Drain" }))
     await runWithToast(() => updateNode(node.id, { Availability: "drain" }), `Draining ${node.name}.`);
 }

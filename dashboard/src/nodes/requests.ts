@@ -18,3 +18,10 @@ export const fetchDataLossWarnings = (id: string): Promise<string[]> =>
     ({ Warnings }) => Warnings,
     () => ["the node's volumes could not be checked"],
   );
+
+/** Returns one warning for each service that no other node can run, because of its platform. */
+export const fetchDrainWarnings = (id: string): Promise<string[]> =>
+  getJson<{ PlatformStops?: string[] }>(`/shoal/v1/cluster/node-data/${encodeURIComponent(id)}?images=0`).then(
+    ({ PlatformStops }) => PlatformStops ?? [],
+    () => [],
+  );

@@ -18,6 +18,7 @@ from common.protocol.node_data import (
 from manager.api.base import Endpoints
 from manager.api.cluster.drain_plan import DrainPlan
 from manager.auth.ca.authorizer import PEER_KEY
+from manager.scheduling.scheduler.platform_stops import describe_platform_stops
 from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.state.backups.backup_repositories import can_copy_backups, find_targets_lost_with_node
 from manager.state.images.image_waits import describe_image_wait_remedy, find_image_wait_status
@@ -57,6 +58,7 @@ class NodeRemovalWarningsApi(Endpoints):
             syncing_targets=syncing,
             moving_volumes=plan.moved_volumes,
             image_waits=[*_report_task_waits(view, node), *_report_volume_waits(view, node)],
+            platform_stops=[*describe_platform_stops(plan.view, node)],
         )
         return http.json_response(report)
 

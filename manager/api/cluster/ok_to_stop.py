@@ -22,10 +22,12 @@ from manager.scheduling.scheduler.filters import (
     is_schedulable,
     node_filters_for_task,
 )
+from manager.scheduling.scheduler.platform_stops import find_other_platform, suggest_platform_change
 from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
+from manager.state.constraints import format_platform
 from manager.state.lookup import node_name, require_object, unique_node_name
 from manager.state.services.disruption import find_unhealthy_sibling_task
 from manager.state.stack_policy import (
@@ -196,6 +198,9 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
     if pin and not is_job(service) and not list_group_owner_names(service.spec):  # its owner reports the group's pin
         text += f", and would wait for it, because {pin.reason}"
         hint = f"{off_peak}. A drain moves anonymous volumes, but not host paths or ports"
+    elif not is_job(service) and (platform := find_other_platform(view, service, node)):
+        text += f", and no other node that accepts it has its platform {format_platform(node.description.platform)}"
+        hint = f"{off_peak}, or {suggest_platform_change(platform)}"
     elif volumes := sorted(_single_copy_volumes(view, service, task, node)):
         text += f", and its data exists only here: volume {', '.join(volumes)}"
         hint = f"{off_peak}, or run `shoal volume move {volumes[0]} NODE` first"

@@ -31,7 +31,7 @@ from manager.scheduling.scheduler.usage import (
     port_keys,
     task_reservation,
 )
-from manager.state.constraints import fits_platform, normalize_architecture, parse_constraint
+from manager.state.constraints import fits_platform, format_platform, parse_constraint
 
 _UNCONSTRAINED = Placement()
 
@@ -81,11 +81,11 @@ class PlatformFilter:
     def accepts_node(self, load: NodeLoad) -> bool:
         fits = fits_platform(load.node, self._platforms)
         if not fits:
-            self._rejected_platforms.add(_format_platform(load.node.description.platform))
+            self._rejected_platforms.add(format_platform(load.node.description.platform))
         return fits
 
     def explain_rejection(self, count: int, *, alone: bool) -> str:
-        supported = " or ".join(map(_format_platform, self._platforms))
+        supported = " or ".join(map(format_platform, self._platforms))
         return (
             f"unsupported platform {' or '.join(sorted(self._rejected_platforms))} on {_format_node_count(count)}: "
             f"the image requires {supported}"
@@ -327,10 +327,6 @@ def _unschedulable_reason(load: NodeLoad) -> str:
     if load.node.status.shutdown:
         return "shutting down"
     return {"pause": "paused", "drain": "drained"}[load.node.spec.availability]
-
-
-def _format_platform(platform: Platform) -> str:
-    return f"{platform.os or 'linux'}/{normalize_architecture(platform.architecture)}"
 
 
 def _format_node_count(count: int) -> str:

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
+from tests.released.corrections.build_platforms import build_for_declared_platform, deploy_after_drain
 from tests.released.corrections.host_firewall import (
     reload_firewall_with_other_root,
     route_through_laptop,
@@ -88,5 +89,7 @@ CORRECTIONS = {
     "moved-backups": Correction(
         "Backups in a directory", "missing", "listed", scenario=list_backups_after_move, workers=1
     ),
+    "arm-key": Correction("Declared platforms", "amd64", "arm64", scenario=build_for_declared_platform, workers=1),
+    "arm-move": Correction("Platforms of builds", "amd64", "arm64", scenario=deploy_after_drain, workers=1),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
 }

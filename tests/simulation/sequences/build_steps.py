@@ -11,6 +11,7 @@ from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.target import Result, Target
 from tests.simulation.sequences.user import StackUser
 
+ARM_NODE = "arm"
 UNRELEASED = 987654321  # the end of the image's digest
 DOCKERFILE = f"FROM scratch\nLABEL image={UNRELEASED}\n"
 
@@ -53,6 +54,26 @@ class BuildSteps:
         repository.commit({"Dockerfile": released})
         self._check_build_is_ignored("run")
         shutil.rmtree(user.directory / ".git")
+
+    def do_arm_manager_up(self) -> None:
+        """Deploy changed code through an arm64 manager that has just joined, and drain it. No service may change its platform."""
+        user = self._user
+        user.do_heal()
+        if user.file.build != "yes" or self._target.world.older_nodes:
+            return
+
+        world = self._target.world
+        builder = self._target.daemon.builder
+        manager = builder.node_id
+        world.add_arm_node(ARM_NODE)
+        builder.node_id = ARM_NODE
+        user.do_edit("release", "next")
+        user.do_up()
+        builder.node_id = manager
+
+        require("arm64" not in json.dumps(self._specs()), "deploy-keeps-platform", self._specs())
+        world.set_node(ARM_NODE, availability="drain")
+        self._target.wait(45)
 
     def _check_build_is_ignored(self, command: str) -> None:
         user = self._user

@@ -1,6 +1,7 @@
 """Stands in for the daemon's builder and registry. The client decides for itself what to build, push and pin."""
 
 import io
+import json
 import re
 import tarfile
 
@@ -9,21 +10,25 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.errors import NotFound
-from common.model import RegistryManifest, RegistryTag
+from common.model import Node, RegistryManifest, RegistryTag
 from common.model.image_collection import ImageCollectionState
 from common.model.registry import repository_object_id, tag_id
 from manager.context import Context
+from manager.state.constraints import format_platform
 from manager.store.base import PutObject
 
 OUTSIDE_REGISTRY = "registry.test"
 BROKEN_DOCKERFILE = "FROM scratch\nRUN false\n"
+_ARM_DIGEST_PREFIX = "sha256:a64"
+_DEPLOY_REQUEST = re.compile(rb"POST /shoal/v1/cluster/stacks/[^/? ]+(/run)?[? ]")
 
 
 class SimulatedBuilder:
-    """An image's ID and digest are the number that ends its Dockerfile."""
+    """An image's ID and digest are the number that ends its Dockerfile. `node_id` is the manager that builds, without emulation."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
+        self.node_id = context.node_id
         self._local: dict[str, str] = {}  # digests by reference
         self._pushed: dict[str, str] = {}
 
@@ -37,14 +42,35 @@ class SimulatedBuilder:
             web.get("/distribution/{name:.+}/json", self._describe),
         ]
 
+    def add_platforms(self, request: bytes) -> bytes:
+        """Add the platforms of the built images to a request that deploys them, as the daemon does."""
+        head, _, body = request.partition(b"\r\n\r\n")
+        if not _DEPLOY_REQUEST.match(head) or b'"Images"' not in body:
+            return request
+
+        deployment = json.loads(body)
+        for image in deployment["Images"].values():
+            if image.get("Digest") in self._local:
+                architecture = "arm64" if image["Digest"].startswith(_ARM_DIGEST_PREFIX) else "amd64"
+                image["Platforms"] = [{"OS": "linux", "Architecture": architecture}]
+        extended = json.dumps(deployment).encode()
+        return head.replace(b"Length: %d" % len(body), b"Length: %d" % len(extended)) + b"\r\n\r\n" + extended
+
     async def _build(self, request: web.Request) -> web.Response:
         with tarfile.open(fileobj=io.BytesIO(await request.read())) as archive:
             dockerfile = archive.extractfile("Dockerfile").read().decode()
         if dockerfile == BROKEN_DOCKERFILE:
             return http.json_response({"error": "exit code 1", "errorDetail": {"message": "exit code 1"}})
 
+        native = format_platform(self._context.view.get(Node, self.node_id).description.platform)
+        platform = request.query.get("platform", native)
+        if "RUN" in dockerfile and not platform.startswith(native):
+            return http.json_response({"error": "exec /bin/sh: exec format error"})
+
         number = int(dockerfile.rpartition("=")[2])
         digest = f"sha256:{number:f>64}"  # all zeros would be a plan's placeholder
+        if "arm64" in platform:
+            digest = _ARM_DIGEST_PREFIX + digest[len(_ARM_DIGEST_PREFIX) :]
         self._local[digest] = digest
         self._local[request.query["t"]] = digest
         return http.json_response({"aux": {"ID": digest}})

@@ -105,6 +105,7 @@ class SimulatedDaemon:
         store = _SimulatedStore(self._world)
         group = StandaloneConsensusGroup(NODES[0])
         context = Context(store, Dispatcher(store), VAULT, group, NODES[0], ["10.0.0.0/8"])
+        self.builder = SimulatedBuilder(context)
         own = [
             web.get("/info", self._describe_node),
             web.get("/shoal/v1/cluster/web/ready", _respond_with({})),
@@ -117,7 +118,7 @@ class SimulatedDaemon:
             web.get(FIND_DIRECTORIES_PATH, self._find_directories),
             web.post("/shoal/v1/volumes/backup", self._back_up),
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
-            *SimulatedBuilder(context).routes(),
+            *self.builder.routes(),
             *self.docker.routes(),
         ]
         self._runner = web.AppRunner(create_local_app([*own, *routes(context)], store), access_log=None)
@@ -125,7 +126,8 @@ class SimulatedDaemon:
 
     async def _describe_node(self, request: web.Request) -> web.Response:
         registry = INFO["RegistryConfig"] | {"Confined": current_caller().role == DEPLOY}
-        return http.json_response(INFO | {"RegistryConfig": registry})
+        swarm = INFO["Swarm"] | {"NodeID": self.builder.node_id}
+        return http.json_response(INFO | {"RegistryConfig": registry, "Swarm": swarm})
 
     async def _return_no_logs(self, request: web.Request) -> web.Response:
         return web.Response()
@@ -168,7 +170,8 @@ class SimulatedDaemon:
             self._responses.clear()
         if request not in self._responses:
             self.is_responding = True
-            self._responses[request] = self._loop.run_until_complete(self._exchange(self.docker.add_survey(request)))
+            completed = self.builder.add_platforms(self.docker.add_survey(request))
+            self._responses[request] = self._loop.run_until_complete(self._exchange(completed))
             self.is_responding = False
         return self._responses[request]
 

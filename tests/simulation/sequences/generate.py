@@ -251,6 +251,8 @@ class _Generator:
             steps.append(f"dashboard-edit {self._choose(1, 2, 3)}")
         if self._watches:
             steps.append(f"watch {self._choose('nothing', 'scale', 'constrain')}")
+        if self._builds:
+            steps.append("arm-manager-up")
         if self._overlaps:
             steps.append(f"overlap {self._choose('commit', 'edit')}")
         if self._follows and self._is_virtual:

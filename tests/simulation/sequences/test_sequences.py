@@ -162,6 +162,7 @@ SEQUENCES = {
         "up; edit volume data2; edit network back; up; edit dbenv next; up; stop all; prune; rollback-to 0"
     ),
     "builds of other stacks and commits": "edit build yes; staging-build no-build; staging-build run; abandoned-build",
+    "build through a manager of another platform": "edit build yes; up; arm-manager-up",
     "compose push": "edit build yes; foreign-build publish; staging-build publish",
     "built images": f"edit build yes; up; {NEXT}; planned-up; rollback; heal; {NEXT}; push",
     "plan of reverted code after a failed release": (

@@ -21,7 +21,8 @@ from common.model import (
     VolumePlacement,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
-from common.model.node import NodeShutdown
+from common.model.node import NodeShutdown, NodeSpec, NodeStatus
+from common.model.shared import Platform
 from common.model.slot_pin import PATH_NON_EMPTY
 from common.model.stop_reason import StopReason
 from common.model.task import MAX_HOLD_TIME, NetworkUse
@@ -150,6 +151,15 @@ class World(Simulation):
         node = self.view.get(Node, id)
         description = replace(node.description, host_paths={READ_ONLY_PATH: PATH_NON_EMPTY})
         self.commit(PutObject(replace(node, description=description)))
+
+    def add_arm_node(self, id: str, availability: str = "active") -> None:
+        """Add a manager that reports arm64."""
+        node = self.view.get(Node, NODES[0])
+        description = replace(
+            node.description, hostname=id, platform=Platform(os="linux", architecture="aarch64"), volumes=None
+        )
+        spec = NodeSpec(role="manager", availability=availability)
+        self.commit(PutObject(Node(id=id, spec=spec, description=description, status=NodeStatus(state="ready"))))
 
     def container(self, task: Task) -> Container:
         if task.id not in self._containers:

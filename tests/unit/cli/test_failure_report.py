@@ -93,6 +93,7 @@ def test_outage_suggests_a_rollback_even_without_logs(tmp_path: Path) -> None:
     ("cause", "advice"),
     [
         ("insufficient memory", "lower the service's reservations"),
+        ("unsupported platform linux/arm64 on 1 node: the image requires linux/amd64", "use an image for another"),
         ("volume data is on node db1, which is down", "bring the node back"),
         ("volume data is on node db1, which is down, and will fail over to a replica after 60s", "wait for the volume"),
     ],

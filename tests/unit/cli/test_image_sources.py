@@ -38,6 +38,7 @@ class FakeCluster:
             is_only_node=False,
             is_development=False,
             confines_images=False,
+            fetch_build_platforms=lambda *_: {"Nodes": [], "Services": {}},
             is_remote_for=lambda _: False,
         )
 

@@ -21,6 +21,7 @@ NODE: Any = SimpleNamespace(
     is_only_node=True,
     confines_images=False,
     is_development=False,
+    fetch_build_platforms=lambda *_: {"Nodes": [], "Services": {}},
     find_local_node=lambda _: None,
     receives_project_paths=lambda *_: False,
 )

@@ -368,6 +368,7 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     node: Any = SimpleNamespace(
         confines_images=False, is_development=False, client=client, registry="r:5000", is_only_node=True
     )
+    node.fetch_build_platforms = lambda *_: {"Nodes": [], "Services": {}}
     project = ComposeProject("s", MergedComposeFiles({"services": services, "secrets": {}, "configs": {}}, ""), [])
     built = images.build_project_images(node, project, StatusLines(()))
     assert {name: image for name, (image, _) in built.items()} == {

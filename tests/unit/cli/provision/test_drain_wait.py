@@ -7,6 +7,7 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.provision import progress, removal
+from cli.provision.findings import WARNING, Finding
 
 PULLING = {"Task": "task", "Text": "node new to pull the image", "Remedy": ""}
 FAILING = {"Task": "task", "Text": "node new to pull the image: denied", "Remedy": "log in"}
@@ -48,3 +49,10 @@ def test_force_abandons_a_task_but_not_a_volume(monkeypatch: pytest.MonkeyPatch)
     assert len(drain(monkeypatch, [FAILING] * 50, force=True)) == 5
     with pytest.raises(CliError, match="denied"):
         drain(monkeypatch, [FAILING | {"Task": ""}] * 50, force=True)
+
+
+def test_service_that_stops_for_its_platform_is_only_a_warning() -> None:
+    manager: Any = SimpleNamespace(get=lambda *_, **__: {"Warnings": [], "PlatformStops": ["service web would stop"]})
+    node: Any = SimpleNamespace(name="old", node=SimpleNamespace(id="n1"))
+    findings = removal.check_node_data(manager, node, force=False, images=False)
+    assert [*findings] == [Finding("old", "service web would stop", WARNING)]

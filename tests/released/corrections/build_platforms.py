@@ -1,0 +1,49 @@
+"""Provides the scenarios in which the manager is an amd64 machine, and its worker reports arm64."""
+
+from tests.released.node import Node
+
+# The host's /etc is private. Its seccomp filter must stay that of the real processor.
+_PRETEND_ARM64 = """
+import os, platform, sys
+real = os.uname()
+def machine():
+    return real.machine if "seccomp" in sys._getframe(1).f_code.co_filename else "aarch64"
+platform.machine = machine
+os.uname = lambda: os.uname_result((*real[:4], "aarch64"))
+"""
+_WRITE_DOCKERFILE = (
+    "cp $(command -v busybox) .; "
+    """printf '%s\\n' 'FROM scratch' 'COPY busybox /' 'CMD ["/busybox", "sleep", "600"]' >Dockerfile"""
+)
+
+
+def build_for_declared_platform(node: Node, name: str) -> str:
+    _deploy(node, name, "{build: ., platform: linux/arm64}")
+    return _read_architecture(node, name)
+
+
+def deploy_after_drain(node: Node, name: str) -> str:
+    _deploy(node, name, "{build: ., restart: always, stop_signal: SIGKILL}")
+    tasks = f"shoal ps -q -f name={name}_web"
+    node.run_shell(name, "shoal node update --availability drain $(shoal info -f '{{.Swarm.NodeID}}')")
+    node.run_shell(name, f'until [ -z "$({tasks})" ]; do sleep 0.2; done')
+    node.run_shell(
+        name, f"until ! shoal service ps {name}_web --format '{{{{.CurrentState}}}}' | grep Running; do sleep 0.2; done"
+    )
+    node.run_shell(name, "shoal up --wait --wait-timeout 20 || true")
+    return _read_architecture(node, name)
+
+
+def _deploy(node: Node, name: str, service: str) -> None:
+    _, worker = node.lab.hosts
+    worker.run("sh", "-c", 'for each in /etc/python3.*; do echo "$0" >$each/sitecustomize.py; done', _PRETEND_ARM64)
+    worker.stop()
+    worker.start()
+    node.lab.cluster.until_ready()
+    node.run_shell(name, "until shoal node inspect $(shoal node ls -q) | grep -q aarch64; do sleep 0.2; done")
+    node.run_shell(name, f'{_WRITE_DOCKERFILE}; echo "services: {{web: {service}}}" >compose.yaml; shoal up --wait')
+
+
+def _read_architecture(node: Node, name: str) -> str:
+    template = "{{range .Spec.TaskTemplate.Placement.Platforms}}{{.Architecture}}{{end}}"
+    return node.run_shell(name, f"shoal service inspect -f '{template}' {name}_web").splitlines()[-1]
