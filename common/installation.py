@@ -1,4 +1,4 @@
-"""Identifies the host's installed daemon. It alone maintains the host's firewall and takes the host's Docker into account."""
+"""Identifies the host's installed daemon. It alone maintains the host's firewall."""
 
 from __future__ import annotations
 

@@ -503,7 +503,7 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("standby images", self._standby_images.run), name="standby images")
             group.create_task(run_with_restarts("accepted images", self._accepted_images.run), name="accepted images")
             group.create_task(run_with_restarts("host paths", self._host_paths.run), name="host paths")
-            if settings.is_installed:  # a second daemon ignores the host's Docker
+            if not settings.instance_suffix:  # a daemon with another root ignores the host's Docker
                 group.create_task(
                     run_with_restarts("Docker's volumes", self._docker_volumes.run), name="Docker's volumes"
                 )

@@ -30,13 +30,16 @@ class EngineAbsent(Unavailable):
     """The engine does not serve its socket."""
 
 
+def is_system_daemon(settings: DaemonSettings) -> bool:
+    """Return whether this daemon may use the host's Docker. One with another root, such as a test's, never does."""
+    return not settings.instance_suffix
+
+
 def connect_engine(settings: DaemonSettings, name: str) -> ComposeEngine:
     if name == SHOAL_ENGINE:
         return ComposeEngine(name, settings.socket)
-    if not settings.is_installed:
-        raise Unavailable(
-            "only the host's installed daemon can import from Docker, not a second one with its own --root"
-        )
+    if not is_system_daemon(settings):
+        raise Unavailable("only a daemon with the default --root can import from Docker")
     return ComposeEngine(name, DOCKER_SOCKET)
 
 

@@ -39,6 +39,7 @@ from worker.compose_import.engine import (
     connect_engine,
     health_of,
     is_one_off,
+    is_system_daemon,
     project_filter,
     restart_policy_of,
 )
@@ -61,7 +62,7 @@ async def find_projects(settings: DaemonSettings, own: Iterable[Container], name
         project = await _report_failure(SHOAL_ENGINE, _survey(connect_engine(settings, SHOAL_ENGINE), name))
         if project.containers or project.is_incomplete:
             projects.append(project)
-    if settings.is_installed:
+    if is_system_daemon(settings):
         project = await _report_failure(DOCKER_ENGINE, _survey_docker(connect_engine(settings, DOCKER_ENGINE), name))
         if project.containers or project.volumes or project.is_incomplete:
             projects.append(project)
@@ -70,7 +71,7 @@ async def find_projects(settings: DaemonSettings, own: Iterable[Container], name
 
 async def list_docker_projects(settings: DaemonSettings) -> dict[str, list[str]]:
     """Return the services of each of Docker's projects. Raises ShoalError."""
-    if not settings.is_installed or not await asyncio.to_thread(_is_dockerd_running):
+    if not is_system_daemon(settings) or not await asyncio.to_thread(_is_dockerd_running):
         return {}
     engine = connect_engine(settings, DOCKER_ENGINE)
     services: dict[str, set[str]] = {}

@@ -46,7 +46,7 @@ def describe_local_node(settings: DaemonSettings) -> NodeDescription:
         is_development=settings.dev,
         features=SUPPORTED_FEATURES,
         exposes_all_containers=settings.managers_reach == "all",
-        has_docker=settings.is_installed and _has_docker(),
+        has_docker=not settings.instance_suffix and _has_docker(),
     )
 
 

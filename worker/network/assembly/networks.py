@@ -272,7 +272,8 @@ class LocalNetworkManager:
             (self._attachments.retry_failed_detaches, "network detach retries"),
             (self.foreign_ports.watch_holds, "ports of host processes"),
         )
-        if self._settings.is_installed:  # a second daemon ignores the host's Docker
+        # A daemon with another root, such as a test's, ignores the host's Docker.
+        if not self._settings.instance_suffix:
             await self.foreign_ports.scan_docker()
             loops += ((self.foreign_ports.watch_docker, "Docker's ports"),)
         for work, name in loops:
