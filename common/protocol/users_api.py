@@ -21,6 +21,7 @@ SERVER_CERTIFICATE_PATH = "/shoal/v1/users/server"  # issues the server certific
 LISTENER_CONFIG_PATH = "/shoal/v1/users/listener"  # streams ApiListenerConfig
 USER_OU, SERVER_OU = "user", "api"  # OUs that are not node roles, so these cannot pass as nodes
 USE_REPORT_INTERVAL = 600.0  # minimum seconds between reports for one credential
+ROOT_ROTATION_GRACE_PERIOD = 15.0  # seconds in which a client that waits for the rotation can still see its end
 _TOKEN_PREFIX = "shoal_"  # lets secret scanners recognize leaked tokens
 
 
@@ -30,6 +31,7 @@ class CredentialDigest(msgspec.Struct, frozen=True, array_like=True):
     digest: bytes
     expires_at: float
     last_used_at: float
+    has_dropped_root: bool = False  # a rotation of the root CA has ended it
 
 
 class UserRecord(msgspec.Struct, frozen=True, omit_defaults=True):

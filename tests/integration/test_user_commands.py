@@ -18,6 +18,7 @@ class Shell:
     def __init__(self, shoald: Daemon, home: Path) -> None:
         self._shoald = shoald
         self._home = home
+        self.address = shoald.address
 
     def run(self, script: str, code: int = 0) -> subprocess.CompletedProcess[str]:
         command = ["nsenter", f"--net=/run/netns/{self._shoald.outside}", "bash", "-ec", script]
@@ -69,6 +70,28 @@ def test_rotation_closes_the_open_connections_of_certificates(shell: Shell) -> N
         wait $! || echo closed
     """
     assert shell.run(script).stdout.endswith("closed\n")
+
+
+def test_dockers_client_sees_the_end_of_the_rotation_that_cuts_it_off(shell: Shell) -> None:
+    shell.run("shoal user create anna --role admin; docker context import anna anna.dockercontext")
+    output = shell.run("docker --context anna swarm ca --rotate").stdout
+    assert output.endswith(shell.run("shoal swarm ca").stdout)
+    shell.run("! docker --context anna node ls")
+
+
+def test_token_works_with_both_roots_right_after_a_rotation(shell: Shell) -> None:
+    """Earlier clients wait for the rotation with only the old root."""
+    token = shell.run("shoal user create ci --role view --token").stdout.strip()
+    script = f"""
+        connect() {{ SHOAL_TOKEN={token} shoal --tlscacert "$1" -H tcp://{shell.address}:2376 version; }}
+        shoal swarm ca > old.pem
+        shoal swarm ca --rotate > new.pem
+        connect old.pem
+        connect new.pem
+        while connect old.pem; do sleep 1; done
+        connect new.pem
+    """
+    assert "CERTIFICATE_VERIFY_FAILED" in shell.run(script).stderr
 
 
 def test_import_replaces_a_context_only_with_a_renewal(shell: Shell) -> None:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 import aiohttp
 import msgspec
 from aiohttp import web
+from msgspec.structs import replace
 
 from common.aio.timeouts import sleep_aligned
 from common.api.http import abort_request
@@ -263,13 +264,19 @@ class UserAuthenticator:
         self._sync_error = ""
 
     def _apply_update(self, update: users_api.UsersUpdate) -> None:
+        credentials = {
+            credential.digest: (user, self._expire_dropped_root(credential))
+            for user in update.users
+            for credential in user.credentials
+        }
+
         for id in [*self._users] if update.all else (*update.deleted, *(user.id for user in update.users)):
             if previous := self._users.pop(id, None):
                 for credential in previous.credentials:
                     self._credentials.pop(credential.digest, None)
-        for user in update.users:
-            self._users[user.id] = user
-            self._credentials |= {credential.digest: (user, credential) for credential in user.credentials}
+        self._users |= {user.id: user for user in update.users}
+        self._credentials |= credentials
+
         self._abort_revoked_connections()
         self._cache_updated.set()
         self._cache_updated = asyncio.Event()
@@ -278,6 +285,18 @@ class UserAuthenticator:
             self._last_confirmed_time = asyncio.get_running_loop().time()
             self._sync_error = ""
             self._cache_current.set()
+
+    def _expire_dropped_root(self, credential: CredentialDigest) -> CredentialDigest:
+        """End the open connections of a former root's certificate after the grace period. TLS already rejects new ones."""
+        if not credential.has_dropped_root:
+            return credential
+
+        _, cached = self._credentials.get(credential.digest) or (None, None)
+        if cached is None:
+            return replace(credential, expires_at=0.0)
+        return replace(
+            credential, expires_at=min(cached.expires_at, time.time() + users_api.ROOT_ROTATION_GRACE_PERIOD)
+        )
 
     def _is_still_valid(self, auth: AuthenticatedUser) -> bool:
         user, credential = self._credentials.get(auth.digest) or (None, None)

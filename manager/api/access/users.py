@@ -332,13 +332,14 @@ def _changes_trusted_roots(change: ObjectChange) -> bool:
 
 
 def _auth_record(view: StoreView, user: User) -> users_api.UserRecord:
-    """Omit the certificates of dropped roots, whose open connections need no further TLS handshake."""
     digests = (
         users_api.CredentialDigest(
-            credential.digest, credential.expires_at.timestamp(), credential.last_used_at.timestamp()
+            credential.digest,
+            credential.expires_at.timestamp(),
+            credential.last_used_at.timestamp(),
+            any(has_dropped_root(cluster, user, credential) for cluster in view.all(Cluster)),
         )
         for _, credential in user_credentials.iter_credentials(user)
-        if not any(has_dropped_root(cluster, user, credential) for cluster in view.all(Cluster))
     )
     groups = find_granted_groups(view, user.spec.stacks)
     return users_api.UserRecord(

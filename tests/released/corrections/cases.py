@@ -62,6 +62,7 @@ CORRECTIONS = {
     "privileged-device": Correction("Privileged devices", wrong="missing", right="mapped"),
     "renewed-import": Correction("Renewed contexts", wrong="refused", right="imported"),
     "rotated-api": Correction("API certificate after a rotation", wrong="rejected", right="connected"),
+    "rotated-connection": Correction("Connections after a rotation", wrong="open", right="closed"),
     "buildable-pull": Correction("Pulls of buildable images", wrong="skipped", right="pulled"),
     "pull-after-down": Correction("Pulls before a partial deploy", wrong="1", right="2", flags=_OWN_REGISTRY_AS_HUB),
     "split-file": Correction("Moved services", wrong="removed", right="deployed"),

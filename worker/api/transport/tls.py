@@ -3,6 +3,9 @@
 With the --tls settings, the server uses the configured certificate and trusts clients signed by --tls-ca. In a cluster, clients
 may instead use a certificate from the cluster CA, or a token and no certificate. Without the settings, the cluster CA issues the
 server certificate.
+
+When a rotation drops a root, the client that waits for the rotation still trusts only that root. For a grace period, the server
+therefore adds the new root as cross-signed by the old one. If there is none, as after an external CA, it keeps its old certificate.
 """
 
 from __future__ import annotations
@@ -54,6 +57,9 @@ class ApiTls:
         self.context = _new_server_context()
         self.context.sni_callback = self._select_context
         self._issued_for: tuple[object, ...] = ()  # names and roots that the issued certificate is for
+        self._roots: set[bytes] = set()  # that the node trusted at the last check
+        self._grace_ends_at = 0.0  # monotonic time
+        self._cross_signed_root = ""
         self._valid_from = 0.0
         self._renew_at = 0.0
         self.ready = asyncio.Event()  # set after the first attempt to get a certificate
@@ -66,7 +72,7 @@ class ApiTls:
             changed = asyncio.create_task(self._membership.wait_for_trust_change())
             self.context.verify_mode = ssl.CERT_REQUIRED if self._membership.is_standalone else ssl.CERT_OPTIONAL
             try:
-                delay = await self._ensure_certificate(public_host)
+                delay = await self._update_certificates(public_host)
                 self.ready.set()
                 await asyncio.wait([changed], timeout=delay)
             finally:
@@ -86,13 +92,38 @@ class ApiTls:
             del self._verified_clients[next(iter(self._verified_clients))]
         return True
 
-    async def _ensure_certificate(self, public_host: str) -> float | None:
-        """Obtain a certificate from the cluster CA unless one is configured. Return the seconds until the next check, or None."""
+    async def _update_certificates(self, public_host: str) -> float | None:
+        """Use the cluster CA's certificates unless one is configured. Return the seconds until the next check, or None."""
         if self._client_cas:
             return None
         if self._membership.is_standalone:
             self._server_pem, self._issued_for = "", ()
             return None
+
+        grace = self._update_grace_period()
+        if not grace:
+            return await self._ensure_certificate(public_host)
+        if not self._cross_signed_root:
+            return grace
+        return min(grace, await self._ensure_certificate(public_host))
+
+    def _update_grace_period(self) -> float:
+        """Start or end the grace period after a rotation, and return its remaining seconds."""
+        identity = self._membership.identity
+        roots = set(parse_pem_bundle(identity.roots)) if identity.roots else set()
+        if roots < self._roots:
+            self._grace_ends_at = time.monotonic() + users_api.ROOT_ROTATION_GRACE_PERIOD
+        self._roots = roots
+
+        grace = max(0.0, self._grace_ends_at - time.monotonic())
+        cross_signed_root = _find_cross_signed_root(identity) if grace else ""
+        if cross_signed_root != self._cross_signed_root:
+            self._cross_signed_root = cross_signed_root
+            self._identity = None
+        return grace
+
+    async def _ensure_certificate(self, public_host: str) -> float:
+        """Obtain or renew the server certificate, and return the seconds until the next check."""
         interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
         addresses = (str(address) for assigned in interfaces.values() for address in assigned)
         names = [*self._settings.tls_names, *_LOOPBACK_NAMES, *filter(str.isascii, [host.hostname()]), *addresses]
@@ -125,10 +156,21 @@ class ApiTls:
             server_pem = self._server_pem or (identity.keys.tls + identity.certificate if identity.keys else "")
             if not (server_pem and (trusted := self._client_cas + identity.roots)):
                 return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR  # the node left its cluster or is locked
-            load_tls_material(context, server_pem, trusted)
+            load_tls_material(context, server_pem + self._cross_signed_root, trusted)
             self._current_context, self._identity = context, identity
         connection.context = self._current_context
         return None
+
+
+def _find_cross_signed_root(identity: NodeIdentity) -> str:
+    """Return it as PEM, or "". The chain of a certificate that the node has received during a rotation includes it."""
+    if not (identity.roots and identity.certificate):
+        return ""
+    root = Certificate.from_pem(identity.roots)
+    for certificate in map(Certificate.from_der, parse_pem_bundle(identity.certificate)):
+        if certificate.subject == root.subject and certificate.issuer != root.issuer:
+            return ssl.DER_cert_to_PEM_cert(certificate.der)
+    return ""
 
 
 def _new_server_context() -> ssl.SSLContext:
