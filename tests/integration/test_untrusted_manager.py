@@ -5,11 +5,16 @@ import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from datetime import timedelta
 
+from common.identity.csr import generate_key_and_csr
+from common.identity.tls import PeerIdentity
 from common.identity.token import JoinToken, make_join_token
 from examples.lab.host import REPO, Host
+from manager.auth.ca.certificates import sign_csr
 from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.harness.manual import Reader
+from tests.harness.root_certificates import CertificatePair, make_root_ca
 
 SET_UP = """\
 shoal cluster api enable
@@ -18,6 +23,8 @@ shoal user create alice --role admin
 shoal context import alice alice.dockercontext
 shoal context use alice
 """
+CONNECT_WITH_OLD_CA = "curl --silent --insecure --output /dev/null --cert old-node.pem https://{}:2377/"
+ROTATE_KEY = "shoal swarm rotate-key"
 TOKEN_COMMANDS = (
     "user create ci --role deploy --stack shop --token",
     "user tokens alice --add laptop",
@@ -78,21 +85,38 @@ def read_join_tokens(manager: Host) -> list[str]:
     return [*call_host_api(manager, "/swarm")["JoinTokens"].values()]
 
 
-def form_managers(hosts: ClusterLab) -> None:
+def issue_node_certificate(manager: Host, root: CertificatePair) -> str:
+    """Return a key and a certificate for a manager that stays, as the root's key can issue them."""
+    swarm = call_host_api(manager, "/info")["Swarm"]
+    node = PeerIdentity(swarm["NodeID"], "manager", swarm["Cluster"]["ID"])
+    key, csr = generate_key_and_csr()
+    return key + sign_csr(csr, node, timedelta(days=1), root.certificate, root.key)
+
+
+def form_managers(hosts: ClusterLab, reader: Reader, root: CertificatePair) -> None:
     first, *others = hosts.managers
-    first.docker("swarm", "init", "--advertise-addr", first.ip)
+    reader.write_file("root.pem", root.certificate)
+    reader.write_file("root-key.pem", root.key)
+    reader.run(f"shoal swarm init --advertise-addr {first.ip} --ca-cert root.pem --ca-key root-key.pem")
     for host in others:
         hosts.cluster.join(host, first)
     hosts.cluster.until_ready(3)
 
 
 def test_removed_manager_never_gets_back_in() -> None:
-    """The test omits the first step, so the former manager stays on the network."""
+    """The test omits the first step, so the former manager stays on the network.
+
+    Only that step stops the old CA's key before the rotation. The key must be useless by the time that there is a new cluster key.
+    """
     with lab(managers=3, workers=1, form=False) as hosts:
-        form_managers(hosts)
-        manager, _, untrusted = hosts.managers
         reader = Reader(hosts, "docs/reference/security.md")
+        root = make_root_ca()
+        form_managers(hosts, reader, root)
+        manager, second, untrusted = hosts.managers
         reader.run(SET_UP)
+        reader.write_file("old-node.pem", issue_node_certificate(manager, root))
+        connections = [CONNECT_WITH_OLD_CA.format(host.ip) for host in (manager, second)]
+        reader.run("\n".join(connections))
         user_tokens = [manager.shoal(*command.split()).strip() for command in TOKEN_COMMANDS]
         on_untrusted = Reader(hosts, "docs/reference/security.md", enter=untrusted.command)
         on_untrusted.run(
@@ -115,7 +139,9 @@ def test_removed_manager_never_gets_back_in() -> None:
             reader.run("shoal user rm planted")
 
             former_root = manager.shoal("swarm", "ca")
-            assert "rescue (you) needs the new root certificate" in reader.run_block("shoal swarm ca --rotate >")
+            expect_rejections = "".join(f"if {connection}; then exit 1; fi\n" for connection in connections)
+            output = reader.run_block("shoal swarm ca --rotate >", {ROTATE_KEY: expect_rejections + ROTATE_KEY})
+            assert "rescue (you) needs the new root certificate" in output
             reader.run_block("shoal user renew ci")
 
         assert reader.run("shoal node ls --format '{{.Hostname}} {{.Status}}'").split() == [
