@@ -28,9 +28,14 @@ from manager.state.references import ReferenceReason, find_references, referenci
 from manager.state.volumes.reproducible import is_reproducible
 from manager.state.volumes.restore_waits import describe_restore_wait, needs_restore_if_lost
 from manager.state.volumes.slot_pins import all_pins, describe_pin_reasons, repin_command
-from manager.state.volumes.volume_lineage import find_replica_states
+from manager.state.volumes.volume_lineage import find_replica_states, find_reported_copies
 from manager.state.volumes.volume_losses import record_volume_loss
-from manager.state.volumes.volumes import find_volume_placement, has_replica
+from manager.state.volumes.volumes import (
+    assign_volume_primary,
+    desired_placement_spec,
+    find_volume_placement,
+    has_replica,
+)
 from manager.store.base import Change, PutObject, StoreView
 
 
@@ -46,7 +51,7 @@ def describe_data_lost_with_node(
     return [
         *(_describe_primary(view, placement, node, leaving) for placement in primary_volumes(view, node)),
         *_describe_last_replicas(view, node, leaving),
-        *_describe_unplaced_volumes(view, node),
+        *_describe_unplaced_volumes(view, node, leaving),
         *_describe_bind_mounts(view, node),
         *_describe_pinned_data(view, node),
         *(
@@ -88,9 +93,26 @@ def find_unique_content(view: StoreView, node: Node) -> Iterator[RegistryContent
 def record_node_losses(view: StoreView, node: Node, removed_with: Collection[str] = ()) -> list[Change]:
     """Return the changes that report the loss of the node's volumes. Commit them together with its removal."""
     cause = f"node {node_name(node)} was removed"
-    return [
-        PutObject(_abandon_volume(view, placement, cause, removed_with)) for placement in primary_volumes(view, node)
-    ]
+    placements = [*primary_volumes(view, node), *_place_unused_volumes(view, node)]
+    return [PutObject(_abandon_volume(view, placement, cause, removed_with)) for placement in placements]
+
+
+def _place_unused_volumes(view: StoreView, node: Node) -> Iterator[VolumePlacement]:
+    """Yield a new placement for each volume whose data only this node has, but that its services have yet to start on.
+
+    Such a volume, as after a restore, has no placement in which its loss could be recorded.
+    """
+    for name in node.description.volumes or ():
+        if find_volume_placement(view, name) or not desired_placement_spec(view, name) or is_reproducible(view, name):
+            continue
+        copies = [reported for reported in find_reported_copies(view, name) if not reported.copy.empty]
+        if [reported.node.id for reported in copies] != [node.id]:
+            continue
+
+        lineage = copies[0].copy.lineage
+        placement = assign_volume_primary(view, name, node.id)
+        if placement and not placement.spec.reprovision:
+            yield replace(placement, lineage=lineage, chosen=not lineage)
 
 
 def _abandon_volume(
@@ -113,8 +135,7 @@ def _describe_primary(view: StoreView, placement: VolumePlacement, node: Node, l
 
     will_wait = _will_await_restore(view, placement, leaving)
     if will_wait:
-        wait = describe_restore_wait(view, placement, leaving)
-        text = f"volume {name} exists only on node {host}: after the removal, {wait}"
+        text = _describe_wait(view, placement, node, leaving)
     elif has_replica(view, placement):
         taken_at = max(state.taken_at for id, state in placement.states.items() if id != node.id and view.get(Node, id))
         text = f"volume {name} fails over to a replica taken at {taken_at:%Y-%m-%d %H:%M:%S} UTC: later writes exist only on node {host}"
@@ -132,8 +153,12 @@ def _describe_last_replicas(view: StoreView, node: Node, leaving: Collection[str
     for placement in view.find(VolumePlacement, "node", node.id):
         is_orphaned = view.get(Node, placement.primary) is None and node.id in find_replica_states(view, placement)
         if is_orphaned and _will_await_restore(view, placement, leaving):
-            wait = describe_restore_wait(view, placement, leaving)
-            yield f"volume {placement.spec.name} exists only on node {node_name(node)}: after the removal, {wait}"
+            yield _describe_wait(view, placement, node, leaving)
+
+
+def _describe_wait(view: StoreView, placement: VolumePlacement, node: Node, leaving: Collection[str]) -> str:
+    wait = describe_restore_wait(view, placement, leaving)
+    return f"volume {placement.spec.name} exists only on node {node_name(node)}: after the removal, {wait}"
 
 
 def _will_await_restore(view: StoreView, placement: VolumePlacement, leaving: Collection[str]) -> bool:
@@ -155,10 +180,16 @@ def _describe_images(view: StoreView, node: Node) -> Iterator[str]:
         yield f"{text}. Push them again, or rebuild them with `shoal up`"
 
 
-def _describe_unplaced_volumes(view: StoreView, node: Node) -> Iterator[str]:
-    """Describe the volumes of Docker-style services, which have no placement. Global services are expected to lose a node's volume."""
+def _describe_unplaced_volumes(view: StoreView, node: Node, leaving: Collection[str]) -> Iterator[str]:
+    """Describe the volumes without a placement, such as those of Docker-style services.
+
+    Global services are expected to lose a node's volume.
+    """
+    unused = {placement.spec.name: placement for placement in _place_unused_volumes(view, node)}
     for name in node.description.volumes or ():
-        if find_volume_placement(view, name) is None and view.size(Node, "volume", name) == 1:
+        if name in unused and needs_restore_if_lost(view, unused[name]):
+            yield _describe_wait(view, unused[name], node, leaving)
+        elif find_volume_placement(view, name) is None and view.size(Node, "volume", name) == 1:
             services = referencing_services(find_references(view, "volume", name), ReferenceReason.SPEC)
             if any(_keeps_data_in(service, name) for service in services):
                 yield f"volume {name} exists only on node {node_name(node)}: services lose its data"

@@ -133,3 +133,43 @@ def test_removal_of_the_last_replica_announces_the_wait(world: World) -> None:
     (warning,) = remove(world, replica)
     assert "its tasks wait" in warning
     assert world.read_rows() is None
+
+
+def restore_without_starting(world: World, settings: StackSettings) -> str:
+    """Restore the deleted volume on a drained node, deploy the database, and return the name of that node's machine."""
+    machine = start_database(world, settings)
+    world.back_up()
+    world.down(volumes=True)
+    world.wait(SETTLE_TIME)
+    assert world.restore(machine)
+    world.set_availability(machine, "drain")
+    world.wait(SETTLE_TIME)
+    world.up(settings)
+    world.wait(SETTLE_TIME)
+    assert world.placement is None
+    return machine
+
+
+def test_restored_volume_that_no_task_has_used_waits_too(world: World) -> None:
+    (warning,) = remove(world, restore_without_starting(world, SCHEDULED))
+    assert "its tasks wait" in warning
+    assert world.read_rows() is None
+
+    assert world.restore(suggested_machine(world, r"(\w+) --empty`"))
+    world.up(SCHEDULED)
+    world.wait(SETTLE_TIME)
+    assert world.read_rows() == {1}
+
+
+def test_restored_volume_without_a_schedule_is_reported_lost(world: World) -> None:
+    remove(world, restore_without_starting(world, StackSettings(copies=0)))
+    assert world.read_rows() == set()
+    assert len(world.list_losses()) == 1
+
+
+def test_restored_volume_is_used_when_its_node_rejoins(world: World) -> None:
+    machine = restore_without_starting(world, SCHEDULED)
+    remove(world, machine)
+    world.boot(machine)
+    world.wait(SETTLE_TIME)
+    assert world.read_rows() == {1}
