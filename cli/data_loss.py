@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import ApiError
 from cli.escape import escape_control_chars
 from cli.show.prompt import confirm, is_interactive
 
 if TYPE_CHECKING:
-    from common.responses.nodes import DataLossWarningsJson
-    from common.responses.volumes import ClusterVolumeJson
+    from common.responses.nodes import DataLossWarningsJson, InitResultJson
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation if data would be lost")
 
@@ -29,21 +28,21 @@ def run_with_data_loss_check(client: DaemonClient, plan_path: str, action: Calla
             "This abandons data:" + "".join(f"\n  - {escape_control_chars(text)}" for text in confirmed),
             "Nothing was changed.",
         )
-    for warning in (action() or {}).get("Warnings") or ():
-        if warning not in confirmed:
-            print(f"WARNING: {escape_control_chars(warning)}", file=sys.stderr)
+    warnings = (action() or {}).get("Warnings") or ()
+    print_data_loss_warnings(warning for warning in warnings if warning not in confirmed)
 
 
-def warn_about_removed_primaries(client: DaemonClient) -> None:
-    """Name the volumes that lost their node when a new quorum was forced. The response of that request cannot carry warnings."""
-    try:
-        volumes: list[ClusterVolumeJson] = client.get("/shoal/v1/cluster/volumes")
-    except CliError:  # the cluster has recovered, and `status` reports the same
-        return
-    for volume in volumes:
-        if volume.get("HomeState") == "removed":
-            for loss in volume.get("Losses", [])[-1:]:
-                print(escape_control_chars(f"WARNING: {loss['Message']}: {loss['Next']}"), file=sys.stderr)
+def force_new_cluster(client: DaemonClient, request: Mapping[str, Any]) -> InitResultJson:
+    """Make the daemon the only manager. The result names the data that the other managers had."""
+    response: InitResultJson | str = client.post("/swarm/init", {**request, "ForceNewCluster": True}, warnings="1")
+    if isinstance(response, str):  # from an earlier release
+        return {"NodeID": response, "Warnings": []}
+    return response
+
+
+def print_data_loss_warnings(warnings: Iterable[str]) -> None:
+    for warning in warnings:
+        print(f"WARNING: {escape_control_chars(warning)}", file=sys.stderr)
 
 
 def _plan_warnings(client: DaemonClient, path: str) -> list[str]:

@@ -17,6 +17,13 @@ class DataLossWarnings(Spec, frozen=True, kw_only=True, omit_defaults=False):
     warnings: list[str] = []
 
 
+class InitResult(Spec, frozen=True, kw_only=True, omit_defaults=False):
+    """Holds the response of POST /swarm/init?warnings=1. `warnings` names the data that a forced quorum has abandoned."""
+
+    node_id: str
+    warnings: list[str] = []
+
+
 class ImageWaitReport(Spec, frozen=True, kw_only=True, omit_defaults=False):
     """Describes an image that a drain waits for. `text` completes "waiting for". `remedy` is set while the pull is failing.
 

@@ -24,6 +24,12 @@ class DataLossWarningsJson(TypedDict):
     Warnings: list[str]
 
 
+class InitResultJson(DataLossWarningsJson):
+    """Describes the response of POST /swarm/init?warnings=1."""
+
+    NodeID: str
+
+
 class ImageWaitJson(TypedDict):
     """Describes an image that a node's drain waits for."""
 

@@ -12,7 +12,9 @@ COMPOSE_FILE = """
 name: shop
 services:
   db: {image: busybox, command: sleep 9999, stop_signal: SIGKILL, restart: always, volumes: ["data:/data"]}
+  web: {image: busybox, command: sleep 9999, stop_signal: SIGKILL, restart: always, volumes: ["uploads:/uploads"]}
 volumes:
+  uploads: {}
   data: {x-shoal: {backup: {to: disk, every: 6h}}}
 """
 
@@ -39,7 +41,11 @@ def test_database_waits_for_the_printed_restore(tmp_path: Path, role: str, flags
         run("node", "update", "--availability", "pause", cluster.node_id(survivor))
         run("up", "--wait", "-f", str(file))
         run("node", "update", "--availability", "active", cluster.node_id(survivor))
-        until(lambda: survivor.call_api("/shoal/v1/cluster/volumes")[0]["BackedUp"], "the first backup", timeout=60)
+        until(
+            lambda: any(volume.get("BackedUp") for volume in survivor.call_api("/shoal/v1/cluster/volumes")),
+            "the first backup",
+            timeout=60,
+        )
         run(*compose, "exec", "-T", "db", "sh", "-c", "echo precious >/data/rows")
         run("volume", "backup", "shop_data")
 
@@ -50,6 +56,8 @@ def test_database_waits_for_the_printed_restore(tmp_path: Path, role: str, flags
             removal = run("swarm", "init", "--force-new-cluster")
         else:
             removal = run("node", "rm", "--force", lost_id)
+        assert "volume shop_uploads exists only on node" in removal
+        assert "volume move" not in removal or role == "worker"
         until(lambda: "removed node" in run("service", "ps", "--no-trunc", "shop_db"), "the task waits", every=0.5)
 
         outputs = [

@@ -24,7 +24,7 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from common.net.local_addresses import routed_host_subnets
 from common.net.store_api import MIGRATE_PATH, STORE_LOCATION_PATH, StoreLocation
 from common.protocol import cluster_backup
-from common.protocol.node_data import LEAVE_WARNINGS_PATH, NO_MANAGER_WARNING, DataLossWarnings
+from common.protocol.node_data import LEAVE_WARNINGS_PATH, NO_MANAGER_WARNING, DataLossWarnings, InitResult
 from common.settings import DaemonSettings
 from common.specs.subnet_warnings import describe_overlap
 from common.text.addresses import join_host_port
@@ -68,14 +68,14 @@ class SwarmLifecycle:
 
     # -- init
 
-    async def init_cluster(self, options: dict[str, Any]) -> str:
-        """Create a cluster and return the node ID. `options` is the body of Docker's /swarm/init request."""
+    async def init_cluster(self, options: dict[str, Any]) -> InitResult:
+        """Create a cluster. `options` is the body of Docker's /swarm/init request."""
         async with self._membership.transition_lock:
             if options.get("ForceNewCluster") and not self._membership.is_standalone:
                 return await self._force_new_cluster(options)
             if not self._membership.is_standalone:
                 raise Unavailable(ALREADY_IN_SWARM)
-            return await self._init_cluster(options)
+            return InitResult(node_id=await self._init_cluster(options))
 
     async def _init_cluster(self, options: Mapping[str, Any]) -> str:
         addrs = await self._resolve_addresses(
@@ -126,7 +126,7 @@ class SwarmLifecycle:
     async def _fetch_store_location(self) -> StoreLocation:
         return msgspec.json.decode(await self._manager.call("GET", STORE_LOCATION_PATH), type=StoreLocation)
 
-    async def _force_new_cluster(self, options: Mapping[str, Any]) -> str:
+    async def _force_new_cluster(self, options: Mapping[str, Any]) -> InitResult:
         """Recover from a loss of quorum by continuing as the only manager, with this manager's state."""
         identity = self._membership.identity
         if identity.role != "manager":
@@ -139,8 +139,9 @@ class SwarmLifecycle:
         identity = certificates.with_addresses(identity, addrs)
         await self._membership.switch_identity(replace(identity, managers=[identity.advertise]), force_new=True)
         await self._wait_for_manager()
-        await self._manager.call("POST", "/shoal/v1/members/forced")
-        return identity.node_id
+        response = await self._manager.call("POST", "/shoal/v1/members/forced")
+        losses = msgspec.json.decode(response or b"{}", type=DataLossWarnings)  # empty in earlier releases
+        return InitResult(node_id=identity.node_id, warnings=losses.warnings)
 
     # -- join
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 import click
@@ -15,7 +15,7 @@ from cli.api.errors import CliError
 from cli.commands.cluster.hosts import parse_hosts, plan_options
 from cli.commands.swarm.encryption import encryption_option
 from cli.context_pin import PinnedContext, load_pinned_context
-from cli.data_loss import warn_about_removed_primaries
+from cli.data_loss import force_new_cluster, print_data_loss_warnings
 from cli.endpoint import context_address_parser
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
@@ -57,6 +57,7 @@ class _Takeover:
     volumes: list[SurvivingVolume]
     cluster_name: str
     is_encrypted: bool
+    warnings: list[str] = field(default_factory=list)  # about the data that only the lost manager had
 
 
 @click.command(cls=ShoalCommand, usage="[USER@]HOST[:PORT]", examples=["shoal cluster take-over root@203.0.113.2"])
@@ -98,14 +99,15 @@ def take_over(name: str, encryption: str | None, dry_run: bool, yes: bool, survi
         save_values_or_ask(host, yes=yes)
 
     takeover = _Takeover(host, facts, volumes, name, is_encrypted=encryption != "off")
-    with HostProgress([host.name]) as progress:
-        progress.run_on_each({host.name: takeover}, _apply)
-        progress.report(host.name, "ready (manager)", "green")
+    try:
+        with HostProgress([host.name]) as progress:
+            progress.run_on_each({host.name: takeover}, _apply)
+            progress.report(host.name, "ready (manager)", "green")
+    finally:  # a repeated takeover cannot report them again
+        print_data_loss_warnings(takeover.warnings)
     saved_context.save_cluster_context(name, [host.destination.url])
     saved_context.use_context(name)
     print(f'\nThe cluster is ready, and "{name}" is the current context. Run `shoal up` for each project.')
-    if has_state:
-        warn_about_removed_primaries(host.daemon)
 
 
 def _warn_about_anonymous_volumes(host: RemoteHost) -> None:
@@ -179,7 +181,7 @@ def _apply(takeover: _Takeover, report: Report) -> None:
         )
     elif info["Swarm"].get("Error"):
         report("continuing as the only manager")
-        daemon.post("/swarm/init", {"ForceNewCluster": True})
+        takeover.warnings.extend(force_new_cluster(daemon, {})["Warnings"])
 
     node_id = parse_daemon_info(daemon.get("/info")).node_id
     wait_until(lambda: fetch_node(daemon, node_id).is_ready, "the node to become ready", report)

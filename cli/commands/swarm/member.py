@@ -15,7 +15,7 @@ from cli.commands.swarm.current import manager_address, show_unlock_key, update_
 from cli.commands.swarm.encryption import encryption_option, switch_encryption
 from cli.commands.web import WEB_PATH as WEB
 from cli.commands.web import route_labels_option, route_labels_setting
-from cli.data_loss import run_with_data_loss_check, warn_about_removed_primaries, yes_option
+from cli.data_loss import force_new_cluster, print_data_loss_warnings, run_with_data_loss_check, yes_option
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import (
@@ -172,10 +172,12 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
     with changing_cluster(session):
         if request.get("ForceNewCluster"):
             announce_remote_target(session, "Cluster")
-        node_id = session.client.post("/swarm/init", request)
+            result = force_new_cluster(session.client, request)
+            print_data_loss_warnings(result["Warnings"])
+            node_id = result["NodeID"]
+        else:
+            node_id = session.client.post("/swarm/init", request)
     print(f"Swarm initialized: current node ({node_id}) is now a manager.\n")
-    if request.get("ForceNewCluster"):
-        warn_about_removed_primaries(session.client)
     swarm = session.client.get("/swarm")
     if encryption == "on" and not swarm.get("DataPathEncryption"):
         raise CliError(

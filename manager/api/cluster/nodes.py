@@ -23,7 +23,11 @@ from manager.dispatcher.store_access import require_store_access
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.backups.backup_repositories import describe_unique_backups, find_targets_lost_with_node
 from manager.state.lookup import node_name, require_object
-from manager.state.removal.node_data import describe_data_lost_with_node, record_node_losses
+from manager.state.removal.node_data import (
+    describe_data_lost_with_managers,
+    describe_data_lost_with_node,
+    record_node_losses,
+)
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.names import check_labels
 from manager.validation.version_skew import check_new_manager_features
@@ -155,14 +159,14 @@ class NodesApi(Endpoints):
         """Remove all other managers after a permanent loss of quorum, so that they cannot rejoin as managers."""
         id = self._context.node_id
 
-        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
             # The new leader may already have recorded that the group has no other members.
             lost = [node for node in view.all(Node) if node.id != id and removal.effective_role(node) == "manager"]
             lost_ids = {node.id for node in lost}
             losses = [change for node in lost for change in record_node_losses(view, node, lost_ids)]
-            return [*removal.node_removal_changes(view, *lost), *losses], None
+            return [*removal.node_removal_changes(view, *lost), *losses], describe_data_lost_with_managers(view, lost)
 
-        return await self._commit_and_respond(build)
+        return http.json_response(DataLossWarnings(warnings=await self._context.transact(build)))
 
     def _find_node(self, view: StoreView, request: web.Request) -> Node:
         name = request.match_info["id"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -15,6 +15,7 @@ from common.model import (
     Service,
     SlotPin,
     VolumePlacement,
+    VolumeState,
 )
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.volume_placement import has_volume_affinity
@@ -34,7 +35,6 @@ from manager.state.volumes.volumes import (
     assign_volume_primary,
     desired_placement_spec,
     find_volume_placement,
-    has_replica,
 )
 from manager.store.base import Change, PutObject, StoreView
 
@@ -61,6 +61,13 @@ def describe_data_lost_with_node(
         ),
         *(_describe_images(view, node) if images else ()),
     ]
+
+
+def describe_data_lost_with_managers(view: StoreView, lost: Sequence[Node]) -> list[str]:
+    """Return warnings for the managers that a forced quorum removes. The state still shows them as they were before the outage."""
+    ids = [node.id for node in lost]
+    nodes = (replace(node, status=replace(node.status, state="down")) for node in lost)
+    return [text for node in nodes for text in describe_data_lost_with_node(view, node, images=False, removed_with=ids)]
 
 
 def describe_data_lost_with_cluster(view: StoreView) -> list[str]:
@@ -124,8 +131,13 @@ def _abandon_volume(
 
 
 def _is_recreated(view: StoreView, placement: VolumePlacement, leaving: Collection[str]) -> bool:
-    keeps_replica = any(id not in leaving for id in find_replica_states(view, placement))
-    return not keeps_replica and is_reproducible(view, placement.spec.name)
+    return not _find_remaining_replicas(view, placement, leaving) and is_reproducible(view, placement.spec.name)
+
+
+def _find_remaining_replicas(
+    view: StoreView, placement: VolumePlacement, leaving: Collection[str]
+) -> list[VolumeState]:
+    return [state for id, state in find_replica_states(view, placement).items() if id not in leaving]
 
 
 def _describe_primary(view: StoreView, placement: VolumePlacement, node: Node, leaving: Collection[str]) -> str:
@@ -134,16 +146,17 @@ def _describe_primary(view: StoreView, placement: VolumePlacement, node: Node, l
         return f"volume {name} is recreated from the project's files: it held no others when node {host} last reported"
 
     will_wait = _will_await_restore(view, placement, leaving)
+    replicas = _find_remaining_replicas(view, placement, leaving)
     if will_wait:
         text = _describe_wait(view, placement, node, leaving)
-    elif has_replica(view, placement):
-        taken_at = max(state.taken_at for id, state in placement.states.items() if id != node.id and view.get(Node, id))
+    elif replicas:
+        taken_at = max(state.taken_at for state in replicas)
         text = f"volume {name} fails over to a replica taken at {taken_at:%Y-%m-%d %H:%M:%S} UTC: later writes exist only on node {host}"
     else:
         text = f"volume {name} exists only on node {host}: services lose its data"
     if node.status.state == "ready":
         return f"{text}. To keep it, run `shoal volume move {name} NODE` while the node is in the cluster"
-    if placement.spec.backup and not has_replica(view, placement) and not will_wait:
+    if placement.spec.backup and not replicas and not will_wait:
         return f"{text}. To restore its backup, run `shoal volume restore {name} --on NODE`"
     return text
 
@@ -162,7 +175,7 @@ def _describe_wait(view: StoreView, placement: VolumePlacement, node: Node, leav
 
 
 def _will_await_restore(view: StoreView, placement: VolumePlacement, leaving: Collection[str]) -> bool:
-    return needs_restore_if_lost(view, placement) and all(id in leaving for id in find_replica_states(view, placement))
+    return needs_restore_if_lost(view, placement) and not _find_remaining_replicas(view, placement, leaving)
 
 
 def _describe_images(view: StoreView, node: Node) -> Iterator[str]:

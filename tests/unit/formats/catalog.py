@@ -346,6 +346,7 @@ MESSAGES: dict[str, Any] = {
     "follow update": manager.stacks.gitops.settings_update.FollowUpdate,
     "repository inspection request": manager.api.stacks.followed_name.InspectionRequest,
     "data loss warnings": common.protocol.node_data.DataLossWarnings,
+    "init result": common.protocol.node_data.InitResult,
     "node data report": common.protocol.node_data.NodeDataReport,
     "reference query": common.protocol.references.ReferenceQuery,
     "project files check request": common.protocol.project_files_api.CheckFilesRequest,

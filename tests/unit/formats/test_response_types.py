@@ -38,6 +38,7 @@ STRUCTS = {
     imports.ImportReportJson: compose_import_api.ImportReport,
     imports.ProjectEnvFilesJson: compose_import_api.ProjectEnvFiles,
     nodes.DataLossWarningsJson: node_data.DataLossWarnings,
+    nodes.InitResultJson: node_data.InitResult,
     nodes.NodeDataJson: node_data.NodeDataReport,
     notifications.AlertJson: Alert,
     notifications.ReceiverJson: Receiver,

@@ -24,7 +24,11 @@ from common.model.shared import Mount, VolumeOptions
 from common.model.volume_copy import VolumeCopy
 from common.project_paths import DATA_PATH, FILES_IMAGE_LABEL, PATH_KIND_LABEL
 from manager.recovery.backup.inventory import list_backup_inventory
-from manager.state.removal.node_data import describe_data_lost_with_node, record_node_losses
+from manager.state.removal.node_data import (
+    describe_data_lost_with_managers,
+    describe_data_lost_with_node,
+    record_node_losses,
+)
 from manager.state.vault import Vault
 from manager.state.volumes.volumes import assign_volume_primary, nodes_with_volume
 from manager.store.base import DeleteObject, PutObject, StoredObject
@@ -111,6 +115,16 @@ async def test_volume_is_recreated_if_its_replica_is_removed_with_it() -> None:
         [recreation] = record_node_losses(store.view(), node(), {"n1", "n2"})
     assert (failover.object.lineage, len(failover.object.losses)) == ("a1", 1)
     assert (recreation.object.lineage, recreation.object.losses) == ("", [])
+
+
+@pytest.mark.parametrize(("is_unchanged", "outcome"), [(True, "is recreated"), (False, "services lose its data")])
+async def test_forced_quorum_names_a_volume_that_loses_all_copies(is_unchanged: bool, outcome: str) -> None:
+    lost = [node(replace(UNCHANGED, matches_image=is_unchanged)), Node(id="n2")]
+    states = {"n2": VolumeState(epoch=1, taken_at=datetime(2025, 1, 1, tzinfo=UTC))}
+    async with store_with(*lost, service(), replace(PLACEMENT, states=states)) as store:
+        [warning] = describe_data_lost_with_managers(store.view(), lost)
+    assert outcome in warning
+    assert "volume move" not in warning
 
 
 async def test_recovery_distrusts_a_node_that_was_down_during_the_backup() -> None:

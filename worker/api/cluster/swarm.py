@@ -41,7 +41,9 @@ class SwarmEndpoints:
 
     async def init(self, request: web.Request) -> web.Response:
         """Create a cluster. The manager validates the spec; this node adds its listen address and its CSR."""
-        return http.json_response(await self._lifecycle.init_cluster(await http.read_json(request, dict[str, Any])))
+        includes_warnings = http.query_bool(request, "warnings")  # Docker's response is only the node ID
+        result = await self._lifecycle.init_cluster(await http.read_json(request, dict[str, Any]))
+        return http.json_response(result if includes_warnings else result.node_id)
 
     async def join(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, SwarmJoinRequest)
