@@ -190,6 +190,7 @@ class VolumeLoss(Spec, frozen=True, kw_only=True):
     - `epoch`: the placement epoch of the abandoned data.
     - `replica_taken_at`: the snapshot time of the replica that was promoted, or EPOCH if there was none.
     - `from_backup`: a backup with that snapshot time took the place of a replica.
+    - `uses_other_data`: the volume did not start empty, but continued with data of an unknown age.
     - `backed_up_at`: the start of the last backup before the loss, or EPOCH.
     - `is_restored`: a user has restored a backup since the loss.
     - `diverged_replica`: the name of that set-aside volume, if the abandoned data was a replica. `epoch` is then 0.
@@ -205,6 +206,7 @@ class VolumeLoss(Spec, frozen=True, kw_only=True):
     from_backup: bool = False
     backed_up_at: datetime = EPOCH
     is_restored: bool = False
+    uses_other_data: bool = False
     diverged_replica: str = ""
     killed_writer: bool = False
 

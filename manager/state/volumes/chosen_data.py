@@ -14,7 +14,10 @@ def switch_to_chosen_data(view: StoreView, placement: VolumePlacement, node: Nod
     """Return the placement with the node as its primary, and with a record of any loss."""
     if _abandons_data(placement, node):
         taken_at = EPOCH if empty else placement.states.get(node.id, VolumeState()).taken_at
-        placement = record_volume_loss(view, placement, f"a user chose node {node_name(node)}", taken_at)
+        cause = f"a user chose node {node_name(node)}"
+        placement = record_volume_loss(
+            view, placement, cause, taken_at, uses_other_data=not empty and taken_at == EPOCH
+        )
     return choose_volume_data(view, placement, node.id)
 
 

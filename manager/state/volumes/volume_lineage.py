@@ -277,7 +277,8 @@ def _follow_newest_volume(view: StoreView, placement: VolumePlacement) -> Volume
         return placement
     if copy.epoch > placement.epoch:
         if not placement.unverified and any(r.node.id == placement.primary for r in copies):  # tasks may have used it
-            placement = record_volume_loss(view, placement, f"node {node_name(node)} returned with newer data")
+            cause = f"node {node_name(node)} returned with newer data"
+            placement = record_volume_loss(view, placement, cause, uses_other_data=True)
         return replace(_with_primary(placement, node.id, copy.epoch), lineage=copy.lineage)
     if copy.epoch == placement.epoch and view.get(Node, placement.primary) is None:
         losses = [loss for loss in placement.losses if loss.epoch != placement.epoch]
@@ -295,7 +296,7 @@ def _supersede_diverged_volume(view: StoreView, placement: VolumePlacement) -> V
     for node, copy in find_reported_copies(view, placement.spec.name):
         if node.id != placement.primary and copy.kind == VOLUME and copy.epoch >= placement.epoch and not copy.restored:
             cause = f"node {node_name(node)} returned with data that the cluster had no record of"
-            losses = record_volume_loss(view, replace(placement, primary=node.id), cause).losses
+            losses = record_volume_loss(view, replace(placement, primary=node.id), cause, uses_other_data=True).losses
             states = {node.id: VolumeState(epoch=copy.epoch), **placement.states}
             return replace(placement, epoch=copy.epoch + 1, losses=losses, states=states)
     return placement

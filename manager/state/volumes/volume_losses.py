@@ -32,16 +32,21 @@ class SetAsideVolume(NamedTuple):
 
 
 def record_volume_loss(
-    view: StoreView, placement: VolumePlacement, cause: str, replica_taken_at: datetime = EPOCH
+    view: StoreView,
+    placement: VolumePlacement,
+    cause: str,
+    replica_taken_at: datetime = EPOCH,
+    *,
+    uses_other_data: bool = False,
 ) -> VolumePlacement:
     """Return the placement with a record that the data on its current primary is abandoned.
 
     Call this before changing `primary` or `epoch`. `cause` is a clause such as "node db1 was removed". `replica_taken_at` is the
     snapshot time of the replica that takes over, if any. An epoch is lost only once: a second call keeps the first record, and
-    updates only its `replica_taken_at`.
+    updates only what the volume continues with.
     """
     if (known := next((loss for loss in placement.losses if loss.epoch == placement.epoch), None)) is not None:
-        updated = replace(known, replica_taken_at=replica_taken_at)
+        updated = replace(known, replica_taken_at=replica_taken_at, uses_other_data=uses_other_data)
         return replace(placement, losses=[updated if loss is known else loss for loss in placement.losses])
     node = view.get(Node, placement.primary)
     loss = VolumeLoss(
@@ -52,6 +57,7 @@ def record_volume_loss(
         epoch=placement.epoch,
         replica_taken_at=replica_taken_at,
         backed_up_at=placement.backed_up_at,
+        uses_other_data=uses_other_data,
     )
     return replace(placement, losses=[*placement.losses, loss][-MAX_LOSSES:])
 
@@ -208,7 +214,7 @@ def suggest_loss_remedy(view: StoreView, placement: VolumePlacement, loss: Volum
 
 def _suggest_backup(name: str, loss: VolumeLoss) -> str:
     """Return how to restore a backup, or "" unless the volume started empty or a backup is known to be newer than its data."""
-    if loss.from_backup or loss.is_restored or loss.diverged_replica:
+    if loss.from_backup or loss.is_restored or loss.uses_other_data or loss.diverged_replica:
         return ""
 
     # Backups from after the loss lack the lost data too.

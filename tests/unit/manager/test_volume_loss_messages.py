@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from common.model import EPOCH, Node, NodeStatus, VolumePlacement, VolumePlacementSpec, VolumeState
 from manager.api.backups.backup_targets import promote_restored_volume
 from manager.findings.volumes import loss_findings
+from manager.state.volumes.chosen_data import switch_to_chosen_data
 from manager.state.volumes.volume_losses import record_volume_loss
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
@@ -62,3 +63,13 @@ async def test_backup_is_advised_only_if_it_is_newer_than_the_data(
 
         await store.commit(promote_restored_volume(store.view(), "db", "new"))
         assert read_remedy() == "accept the loss with `shoal volume ack db`"
+
+
+@pytest.mark.parametrize("empty", [True, False])
+async def test_backup_is_advised_after_a_choice_only_if_the_volume_started_empty(empty: bool) -> None:
+    node = Node(id="chosen", status=NodeStatus(state="ready"))
+    before = VolumePlacement(id="v", spec=VolumePlacementSpec(name="db"), primary="removed", lineage="a1")
+    async with open_store(InMemoryConsensusLog(), lambda: NOW) as store:
+        await store.commit([PutObject(node)])
+        [finding] = loss_findings(store.view(), switch_to_chosen_data(store.view(), before, node, empty=empty))
+    assert ("shoal volume restore" in finding.remedy) == empty
