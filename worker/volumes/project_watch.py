@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from common.errors import NotFound
 from common.project_paths import DATA_PATH, PATH_KIND_LABEL
 from worker.volumes.local import LocalVolumeStore
 from worker.volumes.project_usage import ImageMatch, compare_with_image, read_tree_signature
 
+T = TypeVar("T")
+
 POLL_INTERVAL = 5.0  # seconds
 MAX_POLL_DELAY = 60.0  # seconds; if a poll is later than this, the results are outdated
-_MAX_CPU_SHARE = 0.02  # of one core; very large trees are polled less often
+_MAX_CPU_SHARE = 0.002  # of one core, which is less than an idle node uses; large trees are polled less often
 
 
 class _Check(NamedTuple):
@@ -68,14 +71,15 @@ class ProjectVolumeWatcher:
 
         lineage, epoch = self._identify(name)
         directory = Path(self._volumes.get(name).mountpoint)
-        signature, cpu_seconds = await asyncio.to_thread(_measure_signature, directory)
+        signature, cpu_seconds = await asyncio.to_thread(_measure_cpu, read_tree_signature, directory)
         if previous and signature is not None and signature == previous.signature:
             return cpu_seconds
 
         self._checks.pop(name, None)
-        match = await asyncio.to_thread(compare_with_image, directory)
+        match, comparison_seconds = await asyncio.to_thread(_measure_cpu, compare_with_image, directory)
         self._checks[name] = _Check(lineage, epoch, signature, match)
-        return cpu_seconds
+        is_compared_again = signature is None and match is not ImageMatch.WRITTEN
+        return cpu_seconds + comparison_seconds if is_compared_again else cpu_seconds
 
     def _find_check(self, name: str) -> _Check | None:
         check = self._checks.get(name)
@@ -86,7 +90,7 @@ class ProjectVolumeWatcher:
         return (record.lineage, record.epoch) if record else ("", 0)
 
 
-def _measure_signature(directory: Path) -> tuple[int | None, float]:
+def _measure_cpu(scan: Callable[[Path], T], directory: Path) -> tuple[T, float]:
     start = time.thread_time()
-    signature = read_tree_signature(directory)
-    return signature, time.thread_time() - start
+    result = scan(directory)
+    return result, time.thread_time() - start
