@@ -84,6 +84,7 @@ SIDECARS = "sidecar groups"  # an older manager would separate them, and an olde
 HEARTBEAT_RECEIVERS = "heartbeat receivers"  # an older leader would post alerts to the URL, and send no heartbeats
 RESTORE_RESERVE = "restore reserve"  # an older manager would drop `VolumeRestore.use_reserve`
 CACHE_EVICTION = "cache eviction"  # an older node would not report its pulls from the pull-through cache
+RESTORE_WAITS = "restore waits"  # an older leader would start a scheduled volume empty after its node's removal
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -131,4 +132,5 @@ SUPPORTED_FEATURES = [
     SIDECARS,
     RESTORE_RESERVE,
     CACHE_EVICTION,
+    RESTORE_WAITS,
 ]

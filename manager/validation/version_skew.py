@@ -28,6 +28,7 @@ from common.model.feature_gates import (
     ENV_FILES,
     GIT_LOGINS,
     HEALTH_URL,
+    HEARTBEAT_RECEIVERS,
     MAINTENANCE,
     OPERATIONS,
     PREVIEWS,
@@ -37,6 +38,7 @@ from common.model.feature_gates import (
     STRICT_STACKS,
     VARIABLE_REFERENCES,
 )
+from common.model.receiver import HEARTBEAT
 from common.reasons import ErrorCode
 from common.version import NODE_VERSION, describe_unsupported_release
 from manager.state.lookup import summarize_names
@@ -133,6 +135,7 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
         parts.append(f"services in maintenance ({summarize_names(names)})")
     if HEALTH_URL not in features and any(cluster.web.health_port for cluster in view.all(Cluster)):
         parts.append("health ports")
+    parts += _describe_ignored_heartbeats(view, features)
     parts += _describe_ignored_follow_users(view, features)
     parts += _describe_ignored_git_logins(view, features)
     parts += _describe_ignored_env_files(view, features)
@@ -140,6 +143,13 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
     parts += _describe_ignored_strict_stacks(view, features)
     parts += _describe_ignored_sidecars(view, features)
     return " and ".join(parts)
+
+
+def _describe_ignored_heartbeats(view: StoreView, features: Collection[str]) -> list[str]:
+    if HEARTBEAT_RECEIVERS in features:
+        return []
+    names = [receiver.spec.name for receiver in view.all(Receiver) if receiver.spec.form == HEARTBEAT]
+    return [f"heartbeat receivers ({summarize_names(names)})"] if names else []
 
 
 def _describe_ignored_sidecars(view: StoreView, features: Collection[str]) -> list[str]:
