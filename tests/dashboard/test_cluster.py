@@ -355,6 +355,21 @@ def test_add_test_and_remove_notification_receiver(page, cluster):
     expect(page.get_by_text("No notification receivers")).to_be_visible()
 
 
+def test_heartbeat_receiver_drops_the_topics_that_were_chosen_first(page, cluster):
+    navigate(page, "notify")
+    button(page, "Add").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Name").fill("alive")
+    dialog.get_by_role("textbox", name="URL").fill("https://127.0.0.1:1/secret")
+    dialog.get_by_label("quorum").check()
+    dialog.get_by_label("Format").select_option("heartbeat")
+    button(dialog, "Add").click()
+    expect(page.get_by_role("cell", name="heartbeat every minute")).to_be_visible()
+    button(page, "Remove").click()
+    button(page.get_by_role("dialog"), "Remove").click()
+    expect(page.get_by_text("No notification receivers")).to_be_visible()
+
+
 def test_stack_rollback_and_removal(page, cluster, services, tmp_path):
     """The task stays on one node: both daemons share a network namespace, so one would delete the other's bridge."""
     file = tmp_path / "compose.yaml"
