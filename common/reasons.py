@@ -59,6 +59,7 @@ class ErrorCode(StrEnum):
     NO_SUCH_STACK = "no_such_stack"
     NO_SUCH_CONTAINER = "no_such_container"
     NO_SUCH_IMAGE = "no_such_image"
+    OTHER_PLATFORM = "other_platform"  # the node has the image only for another platform
     WHOLE_CONTEXT_NEEDED = "whole_context_needed"  # fails a build with `partial=1`, which the client then repeats
 
 

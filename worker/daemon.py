@@ -648,7 +648,7 @@ class WorkerDaemon:
             *registry_admin.routes(self._registry.metadata),
             *archive.routes(events, self._images, self._volumes, containers, self._synced_mounts),
             *build.routes(events, self._images, containers, builder, image_access),
-            *container_routes(settings, containers, stop_hook, manager, previews),
+            *container_routes(settings, containers, stop_hook, manager, previews, self._images.components.catalog),
             *execs.routes(settings, containers, self._execs),
             *images.routes(events, self._images, distribution, containers, self._image_references, image_access),
             *streams.routes(settings, events, runtime, containers),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from enum import StrEnum
 from typing import Any, Final
 
 # With these policies, tasks run the image that their node has under the tag, so the tag is not pinned.
@@ -17,6 +18,16 @@ KEEP_FOR_DATA: Final = "keep"
 FOLLOW_DATA_STORES: Final = "follow"
 KEEP_IF_STRICT: Final = "keep if strict"  # otherwise, follow the tag with a warning
 KEEP_DATA_STORES: Final = "keep"
+
+
+class BaseMode(StrEnum):
+    """Selects how a service's build treats its base images (worker/builder/base_images.py)."""
+
+    CURRENT = "current"  # check the tags that only builds have pulled
+    REFRESH = "refresh"  # also check those that a user has pulled
+    KEEP = "keep"  # stay on the recorded bases
+    KEEP_LOCAL = "keep local"  # stay on the node's tags, because no bases are recorded
+    LOCAL = "local"  # use the node's tags without a request, because it is unknown whether the service has data
 
 
 def pinned_image_from_distribution(distribution: Mapping[str, Any]) -> dict[str, Any]:

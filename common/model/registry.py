@@ -17,6 +17,8 @@ MAX_MANIFEST = 4 << 20  # bytes; the minimum that the distribution spec requires
 MAX_REFERENCES = 4096  # per manifest; keeps store log entries small
 MAX_BUILDS_PER_IMAGE = 10
 MAX_BUILD_FIELD_LENGTH = 128
+MAX_BASES_PER_BUILD = 256
+MAX_BASE_NAME_LENGTH = 512
 
 
 class RegistryTag(Object, frozen=True, kw_only=True):
@@ -47,12 +49,34 @@ class ImageBuild(Spec, frozen=True, kw_only=True):
     files: str = ""
 
 
+class BaseImage(Spec, frozen=True, kw_only=True):
+    """Records the image that a build used for the tag `name`. `digest` is "" if it did not come from a registry.
+
+    `is_current` means that the registry had it under that tag at the time.
+    """
+
+    name: str
+    image_id: str = msgspec.field(name="ImageID")
+    digest: str = ""
+    created_at: datetime = EPOCH
+    is_current: bool = False
+
+
+class BuildBases(Spec, frozen=True, kw_only=True):
+    """Records the base images of a stack's latest build that produced a manifest under `tag`."""
+
+    images: list[BaseImage] = []
+    stack: str = ""
+    tag: str = ""
+    at: datetime = EPOCH
+
+
 class RegistryManifest(Object, frozen=True, kw_only=True):
     """Stores a manifest. `blobs` holds its config and layer digests, and `children` holds the manifest digests of an index.
 
     `subject` is the digest of the manifest that this one refers to. `artifact_type` is shown in the subject's referrers list.
     `collection` is set if only deploys have pushed the manifest, in which case it is deleted once nothing needs it.
-    `builds` were made ahead of a deploy, and `deployed_builds` as part of one.
+    `builds` were made ahead of a deploy, and `deployed_builds` as part of one. `bases` covers both.
     `is_cached` means that only the pull-through cache has stored it, and is None if an earlier release did not record that.
     """
 
@@ -69,6 +93,7 @@ class RegistryManifest(Object, frozen=True, kw_only=True):
     builds: list[ImageBuild] = []
     deployed_builds: list[ImageBuild] = []
     is_cached: bool | None = None
+    bases: list[BuildBases] = []
 
 
 class RegistryBlob(Object, frozen=True, kw_only=True):

@@ -150,6 +150,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `accepted_differences`: the texts of the ImportDifferences that the user has accepted.
     - `checked_revisions`: the revision IDs in the responses that the client has checked, or "" for no stack. Each must be current.
     - `build_files`: the `files` of the ImageBuild, for each service that this deploy has built.
+    - `describes_bases`: add the facts about base images to the plan, because builds follow.
     """
 
     project: Project = {}
@@ -194,6 +195,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     is_edit: bool = False
     data_store_tags: Literal["follow", "keep if strict", "keep"] = "follow"
     checked_paths: dict[str, bool] = {}
+    describes_bases: bool = False
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

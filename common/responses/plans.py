@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import NotRequired, TypedDict
 
+from common.responses import Timestamp
 from common.responses.imports import ComposeImportJson
 
 
@@ -37,6 +38,21 @@ class PlannedMoveJson(TypedDict):
     Node: str
 
 
+class BaseImageJson(TypedDict):
+    Name: str
+    ImageID: str
+    Digest: NotRequired[str]
+    CreatedAt: NotRequired[Timestamp]
+    IsCurrent: NotRequired[bool]
+
+
+class ServiceBasesJson(TypedDict):
+    HasData: bool
+    IsDeployed: bool
+    ReleasedAt: Timestamp
+    Images: list[BaseImageJson]
+
+
 class Plan(TypedDict):
     """Keeps the API's format, so that `--json` also prints the fields of newer managers."""
 
@@ -52,6 +68,7 @@ class Plan(TypedDict):
     RestoredVariables: NotRequired[list[str]]
     RestoredValues: NotRequired[list[str]]
     Import: NotRequired[ComposeImportJson]
+    Bases: NotRequired[dict[str, ServiceBasesJson]]
     Variables: NotRequired[dict[str, str]]  # the source of each, added by the client
 
 

@@ -188,6 +188,7 @@ def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:
         builds=existing.builds if existing else [],
         deployed_builds=existing.deployed_builds if existing else [],
         is_cached=request.allow_missing and (existing is None or is_cached_manifest(view, existing)),
+        bases=existing.bases if existing else [],
     )
     if existing is None:
         yield PutObject(record)

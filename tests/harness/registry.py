@@ -54,7 +54,14 @@ class FakeRegistry:
         return {"digest": digest_of(data), "size": len(data)}
 
     def image(
-        self, tag: str, layers: Sequence[bytes], *, pack: str = "gzip", architecture: str = "amd64", **settings: Any
+        self,
+        tag: str,
+        layers: Sequence[bytes],
+        *,
+        pack: str = "gzip",
+        architecture: str = "amd64",
+        created: str = "",
+        **settings: Any,
     ) -> dict[str, Any]:
         """Store an OCI image made of the given layer tars and return its descriptor."""
         packed = [{"gzip": gzip.compress, "zstd": zstandard.compress, "": bytes}[pack](data) for data in layers]
@@ -64,6 +71,8 @@ class FakeRegistry:
             "config": {"Cmd": ["sh"], **settings},
             "rootfs": {"type": "layers", "diff_ids": [digest_of(data) for data in layers]},
         }
+        if created:
+            config["created"] = created
         kind = f"{OCI}layer.v1.tar" + (f"+{pack}" if pack else "")
         return self.manifest(
             tag,

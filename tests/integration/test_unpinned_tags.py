@@ -11,10 +11,11 @@ from common.settings import DaemonSettings
 from common.text.image_reference import parse_reference
 from tests.harness.image_store import image_store, load
 from tests.harness.images import archive, layer
-from tests.harness.registry import FakeRegistry
+from tests.harness.registry import OCI, FakeRegistry
 from tests.harness.tasks import task
 from worker.agent.images import images
 from worker.images.distribution.distribution import RegistryOperations
+from worker.images.distribution.platforms import host_platform
 from worker.images.store import LocalImageStore
 
 
@@ -93,3 +94,25 @@ async def test_local_image_is_used_if_the_registry_fails(node: Node, monkeypatch
     monkeypatch.setattr(images, "TAG_CHECK_TIMEOUT", 0.05)
     node.registry.hangs = True
     assert await node.start_task() == "1"
+
+
+@pytest.mark.parametrize(("policy", "is_replaced"), [("", True), ("missing", True), ("never", False)])
+async def test_image_of_another_platform_is_replaced_if_the_registry_has_the_nodes(
+    node: Node, policy: str, is_replaced: bool
+) -> None:
+    def publish(*architectures: str) -> None:
+        entries = [
+            node.registry.image("", [], architecture=each, Labels={"version": each})
+            | {"platform": {"os": "linux", "architecture": each}}
+            for each in architectures
+        ]
+        node.registry.manifest("prod", f"{OCI}index.v1+json", {"manifests": entries})
+
+    native = host_platform().architecture
+    publish("s390x")
+    await node.distribution.pull_quietly(parse_reference(node.name), platform="linux/s390x")
+    assert await node.start_task(policy) == "s390x"
+
+    publish("s390x", native)
+    await node.distribution.pull_quietly(parse_reference(node.name), platform="linux/s390x")
+    assert await node.start_task(policy) == (native if is_replaced else "s390x")

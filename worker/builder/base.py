@@ -11,12 +11,15 @@ from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Annotated, Protocol
 
 import msgspec
 
+from common.compose.images import BaseMode
 from common.errors import InvalidArgument, ShoalError
+from common.model import EPOCH
 from common.model.container import Resources
+from common.model.registry import BaseImage
 from common.text.image_reference import ImageReference, parse_reference
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 
@@ -53,6 +56,17 @@ class BuildContext(msgspec.Struct, frozen=True, kw_only=True):
     fetch_full: Callable[[], Awaitable[BuildContext]] | None = None
 
 
+class BasePolicy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """Selects the bases of a service's build. `images` are those of its last build, and `released_at` is when it got its image."""
+
+    mode: BaseMode = BaseMode.CURRENT
+    images: tuple[BaseImage, ...] = ()
+    released_at: Annotated[datetime, msgspec.Meta(tz=True)] = EPOCH
+
+    def find_image(self, reference: ImageReference) -> BaseImage | None:
+        return next((image for image in self.images if image.name == str(reference)), None)
+
+
 class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The parameters of one build. `dockerfile` is the text, and `dockerfile_name` is used in messages.
 
@@ -67,6 +81,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
       `cache_from` replaces the local cache and can match by history, and several COPY sources need a destination with a slash.
     * `collectible`: the build is for a service, so its image and any base images that it pulls may be deleted later.
     * `is_for_service`: also set if the service has `build.tags`, whose images are not collectible.
+    * `base_policy`: set for a service's build, which then reports its bases (base_images.py).
     * `shared_stages`: the stack and the service under which other managers find the stages (stage_images.py).
     """
 
@@ -89,6 +104,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     is_classic: bool = False
     collectible: bool = False
     is_for_service: bool = False
+    base_policy: BasePolicy | None = None
     shared_stages: tuple[str, str] | None = None
     contexts: Mapping[str, BuildContext | str] = {}
 
@@ -262,6 +278,13 @@ class BuildWarning(msgspec.Struct, frozen=True, tag="Warned"):
     line: int = 0
 
 
+class BaseChosen(msgspec.Struct, frozen=True, tag="Base"):
+    """A service's build uses this base. `newer_digest` is set if it is kept although its registry has another image."""
+
+    image: BaseImage
+    newer_digest: str
+
+
 BuildEvent = (
     BuildPlanned
     | StepStarted
@@ -272,6 +295,7 @@ BuildEvent = (
     | StageSaved
     | StepFailed
     | BuildWarning
+    | BaseChosen
 )
 
 

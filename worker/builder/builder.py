@@ -201,7 +201,7 @@ class LocalImageBuilder:
                 platform=request.platform, reporter=reporter, layer_pins=pins,
                 helpers=helpers,
                 sandboxes=await stack.enter_async_context(sandboxes),
-                bases=BaseImageResolver(self._images, self._components.distribution, request, client, pins, confinement),
+                bases=BaseImageResolver(self._images, self._components.distribution, request, client, pins, reporter, confinement),
                 intermediates=leftovers, confinement=confinement,
             )  # fmt: skip
             stack.callback(self._components.snapshots.unpin, build.pinned_snapshots)

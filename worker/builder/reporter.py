@@ -9,7 +9,9 @@ from datetime import UTC, datetime
 from typing import Any
 
 from common.errors import ShoalError
+from common.model.registry import BaseImage
 from worker.builder.base import (
+    BaseChosen,
     BuildFailed,
     BuildPlanned,
     BuildProgressCallback,
@@ -64,6 +66,9 @@ class BuildReporter:
 
     def warn(self, message: str, line: int = 0) -> None:
         self._progress(BuildWarning(message, line))
+
+    def report_base(self, image: BaseImage, newer_digest: str) -> None:
+        self._progress(BaseChosen(image, newer_digest))
 
     def step_at(self, stage: BuildStage, position: int) -> BuildStep:
         """Return the step at `position` in a stage, where 0 is the FROM."""

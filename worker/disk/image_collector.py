@@ -129,13 +129,16 @@ class UnusedImageCollector:
     async def _find_needed_ids(self, images: Sequence[StoredImage]) -> set[str] | None:
         """Return the IDs of the images that a container, a cached build or the cluster needs, or None if that is unknown."""
         bases = self._build_cache.base_image_chains()
-        tagged = (stored for stored in images if any(name.tag for name in self._catalog.references(stored.id)))
-        used = {*self._images.containers_by_image(), *(stored.id for stored in tagged if (*stored.chains,) in bases)}
+        named = (stored for stored in images if self._can_serve_as_base(stored))
+        used = {*self._images.containers_by_image(), *(stored.id for stored in named if (*stored.chains,) in bases)}
         try:
             needed = await self._find_needed([stored for stored in images if stored.id not in used])
         except Unavailable:
             return None
         return needed | used
+
+    def _can_serve_as_base(self, stored: StoredImage) -> bool:
+        return bool(stored.record.build_names) or any(name.tag for name in self._catalog.references(stored.id))
 
     def _newest_by_repository(self, ids: Collection[str]) -> dict[str, float]:
         """Return the latest tag time of these images in each of their repositories."""

@@ -38,6 +38,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     `pulled_at` is when a user last pulled it by tag, which lets a service with data switch to it (manager/stacks/services/moved_tags.py).
     `authorized_stacks` have proved their access to a private image (worker/agent/images/image_access.py).
     `pulled_tags` were last pointed at the image by a pull, rather than by a build, a load or a user. Some may have moved on since.
+    `build_names` are the references under which builds have pulled the image, and which no user has set since.
     `source_blobs` are kept for other nodes, by repository: its manifest and layer blobs, if `manifest` lists another compression.
     `preview_id` identifies the preview whose build created the image (worker/builder/previews.py).
     """
@@ -53,6 +54,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     pulled_tags: tuple[str, ...] = ()
     source_blobs: dict[str, tuple[str, ...]] = {}
     preview_id: str = ""
+    build_names: tuple[str, ...] = ()
 
 
 class StoredImage:
@@ -227,6 +229,8 @@ class ImageCatalog:
         self.record_use(image, collectible=collectible)
         if not reference.digest:
             self._record_tag_origin(str(reference), image, is_pulled=is_pulled)
+            if not (collectible and is_pulled):
+                self._forget_build_name(image, str(reference))
         if self._tags.get(str(reference)) == image:
             return
         record = msgspec.structs.replace(self._images[image].record, tagged_at=now())
@@ -250,6 +254,30 @@ class ImageCatalog:
         """Return whether the reference is a tag that got its current image from a registry."""
         image = self._tags.get(str(reference))
         return image is not None and str(reference) in self._images[image].record.pulled_tags
+
+    def is_build_tag(self, reference: ImageReference) -> bool:
+        """Return whether only builds and tasks have pulled the tag. No user has touched an image that is still collectible."""
+        if not self.is_pulled_tag(reference):
+            return False
+        record = self._images[self._tags[str(reference)]].record
+        return str(reference) in record.build_names or record.collection is not None
+
+    def record_build_name(self, image: str, reference: ImageReference) -> None:
+        """Record that a build has pulled the image under this name. On a full disk, this is kept in memory only."""
+        stored = self._images[image]
+        if str(reference) not in stored.record.build_names:
+            names = (*stored.record.build_names, str(reference))
+            stored.record = msgspec.structs.replace(stored.record, build_names=names)
+            with suppress(NoSpace):
+                self._write_record(stored.record)
+
+    def _forget_build_name(self, image: str, name: str) -> None:
+        stored = self._images[image]
+        if name in stored.record.build_names:
+            names = tuple(other for other in stored.record.build_names if other != name)
+            record = msgspec.structs.replace(stored.record, build_names=names)
+            self._write_record(record)
+            stored.record = record
 
     def record_pull(self, image: str) -> None:
         record = msgspec.structs.replace(self._images[image].record, pulled_at=now())

@@ -20,6 +20,7 @@ from cli.image_digest import distribution_api_path, resolve_image_digest
 from cli.show.build import BuildDisplay, BuildStepProgress, PlainBuildDisplay
 from cli.show.progress import format_progress_bar
 from cli.show.status_area import StatusLines
+from cli.stack.build.base_images import ProjectBases
 from cli.stack.build.config import ServiceImageBuild, plan_builds
 from cli.stack.build.inputs import BuildInputs, ContextScope
 from cli.stack.build.other_manager import suggest_other_manager
@@ -72,11 +73,11 @@ def build_project_images(
     # With a pin, the daemon skips the registry.
     unbuilt = {name: (image, "") for name, image in images.items() if name not in shared}
     unbuilt |= name_unbuilt_images(node, project, builds)
-    validate_project(node, project, unbuilt)
+    bases = ProjectBases(node, project, builds, validate_project(node, project, unbuilt))
     preview_id = register_preview(node.client, project)
 
     images |= {name: pin_image(*result) for name, result in results.items()}
-    builder = _ProjectBuilder(node, project, lines, inputs or BuildInputs(project, builds), images, preview_id)
+    builder = _ProjectBuilder(node, project, lines, inputs or BuildInputs(project, builds), images, preview_id, bases)
     for name in pending:
         try:
             results[name] = builder.build_and_publish(name, platforms.apply(name))
@@ -127,6 +128,7 @@ class _ProjectBuilder:
     inputs: BuildInputs
     images: dict[str, str]
     preview_id: str
+    bases: ProjectBases
 
     def __post_init__(self) -> None:
         self._built: list[tuple[ServiceImageBuild, str, str]] = []  # each distinct build, its image ID and service
@@ -139,6 +141,7 @@ class _ProjectBuilder:
             check_preview_not_removed(self.node.client, self.project.name, self.preview_id)
         if (image, id) not in self._published:
             self._published[image, id] = self._publish(name, image, id)
+            self.bases.record(id, self._published[image, id])
         result = self._published[image, id]
 
         # The deploy role cannot refer to an image by its ID.
@@ -181,7 +184,10 @@ class _ProjectBuilder:
             stages = name if self.node.has_other_managers else ""
             upload = ContextUpload(tree, tree_name, self.project.name, cache_image, display.show_upload, stages)
 
+        build = build._replace(query=build.query | {"bases": self.bases.encode_policy(name)})
         id = _build_image(self.node.client, build, image, display, upload)
+        for message in self.bases.add_build(name, id, display.base_events):
+            display.print_line(message)
         if upload and upload.was_used:
             self.inputs.uploaded_scopes[name] = scope
         return id
@@ -376,6 +382,7 @@ class _ServiceBuildDisplay(BuildDisplay):
     def __init__(self, lines: StatusLines, service: str) -> None:
         super().__init__(sys.stderr)
         self._lines, self._service = lines, service
+        self.base_events: list[dict[str, Any]] = []
         lines.set_status(service, "building", "yellow")
 
     def show_upload(self, chunks: Iterable[bytes], total: int) -> Iterator[bytes]:
@@ -388,6 +395,9 @@ class _ServiceBuildDisplay(BuildDisplay):
             yield batch
 
     def handle_event(self, event: dict[str, Any]) -> None:
+        if event.get("type") == "Base":
+            self.base_events.append(event)
+            return
         self._lines.record_build_event(event)
         super().handle_event(event)
 

@@ -146,10 +146,11 @@ def send_deployment(
     return files.add_to_plan(post(dry_run=dry_run))
 
 
-def validate_project(node: DeployTargetNode, project: ComposeProject, images: Mapping[str, tuple[str, str]]) -> None:
-    """Raise CliError if the managers would reject the project."""
+def validate_project(node: DeployTargetNode, project: ComposeProject, images: Mapping[str, tuple[str, str]]) -> Plan:
+    """Return the plan, with the facts about base images. Raises CliError if the managers would reject the project."""
     stack = DeployedStack(node, project)
-    send_deployment(node, project, build_deployment(Checkout(project), stack, images), stack.path_plan, dry_run=True)
+    body = {**build_deployment(Checkout(project), stack, images), "DescribesBases": True}
+    return send_deployment(node, project, body, stack.path_plan, dry_run=True)
 
 
 def _post_deployment(

@@ -81,6 +81,7 @@ from manager.stacks.revisions import (
     with_kept_contents,
 )
 from manager.stacks.rollbacks.rollback_variables import RollbackVariables
+from manager.stacks.services.base_images import describe_service_bases
 from manager.stacks.services.moved_tags import UnconfirmedTags
 from manager.stacks.services.one_off import OneOffOptions
 from manager.stacks.services.orphans import keep_orphaned_services
@@ -214,9 +215,13 @@ class StacksApi(Endpoints):
                 planned = planned._replace(changes=[*planned.changes, *recording])
             return without_starting_services(view, planned) if deployment.no_start else planned
 
+        def build_with_bases(view: StoreView) -> PlannedDeploy:
+            planned = build(view)
+            return planned._replace(plan=replace(planned.plan, bases=describe_service_bases(view, prepared)))
+
         if body.build_attempt and body.source:
             _audit_as_commit(body.source.commit)
-        return await self._plan_or_apply(request, build, body)
+        return await self._plan_or_apply(request, build_with_bases if body.describes_bases else build, body)
 
     async def run_one_off(self, request: web.Request) -> web.Response:
         """Create a temporary job from the service in `Only`. The plan's only service step names the job."""

@@ -53,6 +53,7 @@ from manager.stacks.plans.translate import MountedFile, PreparedDeployment
 from manager.stacks.plans.volumes import plan_new_volumes
 from manager.stacks.revisions import append_stack_revision, find_stack, record_service_sources
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
+from manager.stacks.services.base_images import warn_about_older_bases
 from manager.stacks.services.confined_versions import retire_confined_versions
 from manager.stacks.services.enabled_services import record_enabled_services
 from manager.stacks.services.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
@@ -179,6 +180,7 @@ def plan_deploy(
     notes += maintenance_notes
     notes += describe_skipped_jobs(skipped_jobs)
     notes += update_config_warnings(prepared)
+    notes += warn_about_older_bases(view, prepared)
     notes += inferred_order_warnings(view, prepared)
     notes += canary_warnings(planner.planned_view, prepared, planner.steps)
     image_volumes = deployment.image_volumes

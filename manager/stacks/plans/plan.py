@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 
 import msgspec
 
@@ -10,6 +11,7 @@ from common.compose.errors import ComposeError
 from common.errors import InvalidArgument
 from common.model.base import Spec
 from common.model.compose_import import ComposeImport
+from common.model.registry import BaseImage
 from manager.stacks.plans.spec_diff import FieldChange
 
 
@@ -42,6 +44,15 @@ class PlannedMove(Spec, frozen=True, kw_only=True):
     node: str
 
 
+class ServiceBases(Spec, frozen=True, kw_only=True, omit_defaults=False):
+    """Describes a service to its next build. `images` are its last build's bases, and `released_at` is when it got its image."""
+
+    has_data: bool
+    is_deployed: bool
+    released_at: datetime
+    images: list[BaseImage]
+
+
 class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     """The steps of a deploy. `revision` is the stack's revision after the deploy, even if nothing changes.
 
@@ -60,6 +71,7 @@ class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     restored_variables: list[str] | msgspec.UnsetType = msgspec.UNSET  # stored values that a rollback changes
     restored_values: list[str] | msgspec.UnsetType = msgspec.UNSET  # other variables and secrets that it changes
     compose_import: ComposeImport | msgspec.UnsetType = msgspec.field(name="Import", default=msgspec.UNSET)
+    bases: dict[str, ServiceBases] | msgspec.UnsetType = msgspec.UNSET  # by service, if the deployment asks for them
 
 
 def format_service_note(key: str, text: str) -> str:

@@ -201,10 +201,10 @@ def _is_pull_requested(view: StoreView, prepared: PreparedDeployment, spec: Serv
     container = spec.task_template.container_spec
     if prepared.deployment.moved_tags == FOLLOW_ALL or (container and container.pull_policy == "always"):
         return True
-    return pulled_at > _last_image_change(view, prepared.name, compose_service_key(spec.name, spec.labels))
+    return pulled_at > find_last_image_change(view, prepared.name, compose_service_key(spec.name, spec.labels))
 
 
-def _last_image_change(view: StoreView, stack_name: str, key: str) -> datetime:
+def find_last_image_change(view: StoreView, stack_name: str, key: str) -> datetime:
     """Return when a revision last changed the service's digest. An earlier pull is spent, so a rollback is not undone."""
     stack = find_stack(view, stack_name)
     changed_at = EPOCH

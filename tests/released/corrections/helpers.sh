@@ -64,3 +64,24 @@ share_service() {
 visibility_of() {
     shoal exec shop_web sh -c "sleep 3; if nslookup -type=a $1. >/dev/null; then echo visible; else echo hidden; fi"
 }
+
+BASE=localhost:5000/base
+
+# publish_base VERSION [FLAG...]: pushes $BASE with this text in /version, and leaves the node's tag as it was.
+publish_base() {
+    write_app "$1"
+    shoal build -q "${@:2}" -t "$BASE:next" app
+    shoal push "$BASE:next"
+    local manifests=http://localhost:5000/v2/base/manifests type
+    type=$(curl -fsS --noproxy '*' -o ~/.manifest -w '%{content_type}' -H 'Accept: */*' "$manifests/next")
+    curl -fsS --noproxy '*' -X PUT -H "Content-Type: $type" --data-binary @"$HOME/.manifest" "$manifests/latest"
+    shoal rmi "$BASE:next"
+}
+
+# write_site CODE: commits the build context `site`, which extends $BASE.
+write_site() {
+    mkdir -p site
+    printf '%s\n' "FROM $BASE" 'COPY code /' >site/Dockerfile
+    echo "$1" >site/code
+    commit
+}

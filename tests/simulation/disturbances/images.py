@@ -65,7 +65,8 @@ class NodeImages:
     def find(self, name: str) -> Any:
         if not self._registry.has_image(self._host, name):
             raise NotFound(f"No such image: {name}")
-        return SimpleNamespace(id=name, record=SimpleNamespace(authorized_stacks=SERVICES))
+        config = SimpleNamespace(os="", architecture="", variant="")
+        return SimpleNamespace(id=name, config=config, record=SimpleNamespace(authorized_stacks=SERVICES))
 
     def repository_digests(self, reference: ImageReference) -> frozenset[str]:
         return frozenset([reference.digest] if self._registry.has_image(self._host, str(reference)) else [])

@@ -31,7 +31,7 @@ BUILT_IMAGE = ("r:5000/app:latest", DIGEST)
 
 @pytest.fixture(autouse=True)
 def fake_builder(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(images, "validate_project", lambda *_, **__: None)
+    monkeypatch.setattr(images, "validate_project", lambda *_, **__: {})
     monkeypatch.setattr(images._ProjectBuilder, "_build", lambda *_: "id")
     monkeypatch.setattr(images, "_push_image", lambda _, image, *__: (image, DIGEST))
     monkeypatch.setattr(images, "resolve_image_digest", lambda *_: {"Digest": DIGEST})

@@ -356,7 +356,7 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     services["e"] = {"build": {**shared, "args": {"A": "2"}}}
     calls: list[tuple[str, ...]] = []
     client: Any = SimpleNamespace(clock=time, post=lambda path, **to: calls.append(("tag", path, to["repo"])))
-    monkeypatch.setattr(images, "validate_project", lambda *_: None)
+    monkeypatch.setattr(images, "validate_project", lambda *_: {})
     monkeypatch.setattr(
         images._ProjectBuilder,
         "_build",

@@ -455,6 +455,7 @@ API: dict[str, Any] = {
     "engine event": worker.host.events.EngineEvent,
     "build output option": worker.api.builds.build.BuildOutputSpec,
     "build event": worker.builder.base.BuildEvent,
+    "base image policy": worker.builder.base.BasePolicy,
     "registry credentials header": worker.images.distribution.credentials.RegistryCredentials,
     "network inspect response": common.model.network.NetworkInspect,
     "image prune request": worker.api.images.images._PruneByDigestRequest,

@@ -115,6 +115,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "Deployment.images": lambda n: (f"v{n}", {"Digest": digest(n)}),
     "Deployment.image_volumes": lambda n: (f"v{n}", ["/data"]),
     "Deployment.build_inputs": lambda n: (f"v{n}", digest(n)),
+    "BuildBases.images": lambda n: {"Name": f"v{n}", "ImageID": digest(n)},
     "Deployment.contents": lambda n: (f"configs.v{n}", "AAAA"),
     "Deployment.credentials": lambda n: (f"v{n}", ""),
     "Deployment.templates": lambda n: (f"services.v{n}", {}),

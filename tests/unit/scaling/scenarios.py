@@ -184,6 +184,7 @@ _PARSED_ONLY = {
     "DeployCommitRequest",
     "_PruneByDigestRequest",
     "ComposeImport",
+    "BuildBases",
 }
 # Lists that another check limits further than the parser does.
 _LOWER_LIMITS = {

@@ -27,6 +27,7 @@ from worker.images.distribution.credentials import (
 )
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.endpoints import registry_host
+from worker.images.distribution.foreign_images import is_pulled_for_other_platform
 from worker.images.store import LocalImageStore
 
 TAG_CHECK_TIMEOUT = 5.0  # seconds; does not limit the download that may follow
@@ -129,6 +130,8 @@ async def _ensure_image(
     try:
         images.components.catalog.record_use(images.find(image).id, collectible=True)
         if policy != "always" or reference.digest:
+            if policy != "never" and is_pulled_for_other_platform(images.components.catalog, image):
+                await _try_to_pull_native_image(distribution, access)
             return
         missing = f"failed to pull image {image} (pull policy is always)"
     except NotFound as error:
@@ -140,6 +143,13 @@ async def _ensure_image(
     except ShoalError as error:
         reason = explain_task_pull_error(error, reference, access.task, assignments)
         raise NotFound(f"{missing}: {reason}", ("image", image)) from None
+
+
+async def _try_to_pull_native_image(distribution: RegistryOperations, access: TaskRegistryAccess) -> None:
+    try:
+        await access.run(partial(_pull, distribution, access.reference))
+    except ShoalError as error:
+        log.warning("failed to replace an image of another platform", image=str(access.reference), error=str(error))
 
 
 async def _pull(

@@ -20,6 +20,7 @@ from common.api.filters import QueryFilters
 from common.api.parse import parse_json
 from common.auth import caller
 from common.auth.caller import ADMIN
+from common.compose.images import BaseMode
 from common.errors import InvalidArgument, ShoalError, Unsupported
 from common.fs.gitsource import parse_git_url
 from common.model.container import Resources
@@ -41,6 +42,7 @@ from worker.api.builds.ssh_agents import SshAgentBroker
 from worker.api.images.registries import json_line, stream_with_json_error
 from worker.api.transport.uploads import stream_request_body
 from worker.builder.base import (
+    BasePolicy,
     BuildClient,
     BuildConfinement,
     BuildContext,
@@ -82,7 +84,7 @@ _IGNORED_PARAMETERS = ("version", "session", "buildid", "isolation")
 _KNOWN_PARAMETERS = {
     "dockerfile", "t", "extrahosts", "remote", "q", "nocache", "nocachefilter", "cachefrom", "pull", "cpusetcpus", "cpusetmems",
     "buildargs", "collectible", "shmsize", "squash", "labels", "networkmode", "platform", "target", "outputs", "ulimits",
-    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", "stack", "tree", "partial", "stages",
+    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", "stack", "tree", "partial", "stages", "bases",
     *_RESOURCE_PARAMETERS, *_IGNORED_PARAMETERS,
 }  # fmt: skip
 
@@ -478,7 +480,15 @@ def _parse_build_request(request: web.Request) -> BuildRequest:
         squash=http.query_bool(request, "squash"),
         collectible=http.query_bool(request, "collectible"),
         is_for_service="collectible" in query,  # only the builds of services send it, even if it is false
+        base_policy=_parse_base_policy(request),
     )
+
+
+def _parse_base_policy(request: web.Request) -> BasePolicy | None:
+    if text := request.query.get("bases"):
+        return parse_json(text, BasePolicy)
+    # Clients up to 0.7.0 do not report whether the service has data.
+    return BasePolicy(mode=BaseMode.LOCAL) if "collectible" in request.query else None
 
 
 def _parse_resources(request: web.Request) -> Resources:

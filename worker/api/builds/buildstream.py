@@ -14,6 +14,7 @@ import msgspec
 
 from common.text.image_reference import parse_reference
 from worker.builder.base import (
+    BaseChosen,
     BuildEvent,
     BuildPlanned,
     BuildStep,
@@ -56,7 +57,7 @@ class ClassicBuildFormatter:
             self._step_numbers = {step.id: step.number for step in event.steps}
         elif isinstance(event, BuildWarning):
             self._emit({"stream": f"[Warning] {event.message}\n"})
-        elif self._step_number(event.step):
+        elif not isinstance(event, BaseChosen) and self._step_number(event.step):
             self._handle_step_event(event)
 
     def report_result(self, image: str, tags: Sequence[str]) -> None:

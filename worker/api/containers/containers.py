@@ -31,6 +31,7 @@ from common.reasons import ErrorCode
 from common.settings import DaemonSettings
 from worker.agent.containers.one_off import claim_container
 from worker.api.access.preview_access import PreviewAccess
+from worker.api.containers.image_platform import check_image_platform
 from worker.api.containers.task_start import FinishedTaskStarter
 from worker.api.versions.creation import (
     apply_top_level_runtime,
@@ -46,7 +47,7 @@ from worker.engine.lifecycle.removal import PRUNE_FILTERS
 from worker.engine.lifecycle.running import StopHook
 from worker.engine.lifecycle.update import ContainerUpdateRequest
 from worker.engine.views import listing
-from worker.host.host import architecture
+from worker.images.catalog import ImageCatalog
 from worker.membership.manager_api import LocalManagerClient
 from worker.runtime.oci import available_runtimes
 
@@ -67,7 +68,9 @@ class _ContainerEndpoints:
         stop_hook: StopHook,
         tasks: FinishedTaskStarter,
         previews: PreviewAccess,
+        catalog: ImageCatalog,
     ) -> None:
+        self._catalog = catalog
         self._containers = containers
         self._settings = settings
         self._stop_hook = stop_hook
@@ -99,7 +102,6 @@ class _ContainerEndpoints:
         return json_response(summaries)
 
     async def create(self, request: web.Request) -> web.Response:
-        _check_platform(request.query.get("platform", ""))
         body = await read_json(request, ContainerCreateRequest)
         input_limits.check_container_labels(body.labels, body.host_config.mounts)
         await self._previews.check_compose_project(body.labels)
@@ -107,6 +109,9 @@ class _ContainerEndpoints:
         check_api_version_support(request, host, body.networking_config)
         host, runtime_warnings = apply_top_level_runtime(
             host, body.runtime, available_runtimes(self._settings) if body.runtime else ()
+        )
+        platform_warnings = check_image_platform(
+            self._catalog, body.image, request.query.get("platform", ""), can_pull=query_bool(request, "can-pull")
         )
         container, warnings = await self._containers.create_with_warnings(
             request.query.get("name", ""),
@@ -116,7 +121,11 @@ class _ContainerEndpoints:
             non_recursive_read_only=uses_non_recursive_ro_binds(request),
         )
         return json_response(
-            {"Id": container.id, "Warnings": [*runtime_warnings, *warnings, *unknown_field_warnings(request)]}, 201
+            {
+                "Id": container.id,
+                "Warnings": [*platform_warnings, *runtime_warnings, *warnings, *unknown_field_warnings(request)],
+            },
+            201,
         )
 
     async def inspect(self, request: web.Request) -> web.Response:
@@ -241,21 +250,13 @@ def _container_config(body: ContainerCreateRequest) -> ContainerConfig:
     return ContainerConfig(**{name: getattr(body, name) for name in ContainerConfig.__struct_fields__})
 
 
-def _check_platform(text: str) -> None:
-    """Raise NotFound, as for a missing image, if the platform is not this node's."""
-    if not text:
-        return
-    system, _, machine = text.partition("/")
-    if system != "linux" or (machine and machine.partition("/")[0] != architecture()):
-        raise NotFound(f"no image for platform {text}: this node runs linux/{architecture()}")
-
-
 def routes(
     settings: DaemonSettings,
     containers: ContainerManager,
     stop_hook: StopHook,
     manager: LocalManagerClient,
     previews: PreviewAccess,
+    catalog: ImageCatalog,
 ) -> list[web.RouteDef]:
     tasks = FinishedTaskStarter(containers, manager)
-    return _ContainerEndpoints(settings, containers, stop_hook, tasks, previews).routes()
+    return _ContainerEndpoints(settings, containers, stop_hook, tasks, previews, catalog).routes()

@@ -20,8 +20,10 @@ def find_image_origin(
     images: LocalImageStore, distribution: RegistryOperations, image: StoredImage, reference: ImageReference
 ) -> ImageOrigin:
     """Return how the image got the name `reference`, which must not be in the cluster registry."""
-    sources = [other for other in images.components.catalog.references(image.id) if other.digest]
-    if all(source.name != reference.name for source in sources):
+    catalog = images.components.catalog
+    sources = [other for other in catalog.references(image.id) if other.digest]
+    # The digest of an index names only the platform that was pulled last.
+    if all(source.name != reference.name for source in sources) and not catalog.is_pulled_tag(reference):
         return ImageOrigin.LOCAL
     # Nodes pull from the cluster registry without credentials, which marks its images as public.
     is_in_cluster_registry = any(distribution.is_cluster_registry(source.domain) for source in sources)

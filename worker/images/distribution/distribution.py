@@ -13,20 +13,23 @@ from common.api.filters import QueryFilters
 from common.errors import NotFound, Unavailable
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference
+from worker.images.distribution.confined import is_caller_confined
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 from worker.images.distribution.describe import ImageDescriber, ImageDescription
 from worker.images.distribution.origin import ClusterRegistry, ImagePullSource
 from worker.images.distribution.platforms import Platform
 from worker.images.distribution.progress import ProgressMessage, stream_progress
-from worker.images.distribution.pull import ImagePuller, matches_platform
+from worker.images.distribution.pull import ImagePuller, matches_platform, resolve_manifest
 from worker.images.distribution.push import ImagePusher
 from worker.images.distribution.search import search_registry
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.p2p.sharing import PeerBlobSharing
+from worker.images.pins import GcPinSet
 from worker.images.store import LocalImageStore
 
 _DESCRIBE_TIMEOUT = 3.0  # seconds; for an optional query to reach the registry
 _REACHED_QUERY_TIMEOUT = 15.0  # seconds for the rest of that query, which can take many requests
+CHECK_TIMEOUT = 4.0  # seconds for a build to learn a tag's digest
 _UNRESPONSIVE_BACKOFF = 3.0, 30.0  # initial and maximum seconds to skip an unresponsive registry
 
 T = TypeVar("T")
@@ -157,6 +160,36 @@ class RegistryOperations:
         """Return the digest of a reference at its registry, which also proves that the credentials give access to the image."""
         head = await self._query(reference, credentials, ImagePullSource.resolve, is_optional=is_optional)
         return head.digest
+
+    async def check_reference(
+        self,
+        reference: ImageReference,
+        credentials: RegistryCredentials,
+        platform: Platform | None = None,
+        pins: GcPinSet | None = None,
+        *,
+        is_stored: Callable[[str], bool] = lambda _: True,
+    ) -> str:
+        """Return the digest of a reference for a caller that has a fallback, with a short timeout and no retries.
+
+        Unless that digest `is_stored`, also fetch its manifests into `pins`, because a rate limit applies only to that step.
+        """
+
+        async def check(origin: ImagePullSource) -> str:
+            async with asyncio.timeout(CHECK_TIMEOUT):
+                repository = await origin.repository()
+                repository.retries_requests = False
+                head = await origin.resolve()
+            if pins is not None and not is_stored(head.digest):
+                async with asyncio.timeout(_REACHED_QUERY_TIMEOUT):
+                    await resolve_manifest(origin, pins, platform)
+            return head.digest
+
+        try:
+            # A confined user's failures must not make other builds skip the registry.
+            return await self._query(reference, credentials, check, is_optional=not is_caller_confined())
+        except TimeoutError:
+            raise Unavailable(f"request to registry {reference.domain} timed out") from None
 
     async def check_access(
         self, reference: ImageReference, credentials: RegistryCredentials, accepted_digest: str

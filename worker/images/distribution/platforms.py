@@ -126,6 +126,18 @@ def matches_any_platform(image: ImageConfig, targets: Iterable[Platform]) -> boo
     return not image.architecture or any(rank_platform(target, platform_of(image)) is not None for target in targets)
 
 
+def is_built_for(image: ImageConfig, target: Platform) -> bool:
+    """Act like `matches_any_platform`, but a target without a variant accepts every variant of its architecture."""
+    actual = platform_of(image)
+    if not target.variant and (actual.os, actual.architecture) == (target.os, target.architecture):
+        return True
+    return matches_any_platform(image, [target])
+
+
+def is_native(image: ImageConfig) -> bool:
+    return is_built_for(image, host_platform())
+
+
 def _host_architecture() -> str:
     machine = os.uname().machine
     return _ARCHITECTURE_ALIASES.get(machine, machine)

@@ -99,6 +99,7 @@ class RegistryRepositoryClient:
         self.endpoint = client.endpoint
         self.base_url = f"{client.endpoint.url}/v2/{reference.path}"
         self.scope = f"repository:{reference.path}:{actions}"
+        self.retries_requests = True
         self._client = client
         self._origin = normalize_origin(self.base_url)
         self._authorizer = RegistryAuthorizer(client, credentials)
@@ -176,6 +177,8 @@ class RegistryRepositoryClient:
                     )
                     return RegistryResponse(response.url, response.status, response.headers, body)
             except (RegistryError, *NETWORK_ERRORS) as error:
+                if isinstance(error, RegistryError) and not self.retries_requests:
+                    raise
                 await attempts.wait_or_raise(error)
 
     async def fetch_manifest(self, name: str) -> FetchedManifest:

@@ -31,6 +31,7 @@ def pulled_images(image: str, policy: str, *local_images: str, confined: bool = 
 
     images: Any = Mock(find=find)
     images.components.catalog.is_pulled_tag.return_value = False
+    images.components.catalog.find.return_value.config.architecture = ""
     distribution: Any = SimpleNamespace(pull_quietly=pull_quietly, is_cluster_registry="localhost:5000".__eq__)
     test_task = replace(task(image=image, pull_policy=policy), confined=confined)
     asyncio.run(ensure_task_images(images, distribution, test_task, make_assignments(test_task)))
