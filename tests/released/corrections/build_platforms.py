@@ -1,5 +1,6 @@
 """Provides the scenarios in which the manager is an amd64 machine, and its worker reports arm64."""
 
+from tests.harness.lab import service_containers
 from tests.released.node import Node
 
 # The host's /etc is private. Its seccomp filter must stay that of the real processor.
@@ -24,12 +25,10 @@ def build_for_declared_platform(node: Node, name: str) -> str:
 
 def deploy_after_drain(node: Node, name: str) -> str:
     _deploy(node, name, "{build: ., restart: always, stop_signal: SIGKILL}")
-    tasks = f"shoal ps -q -f name={name}_web"
-    node.run_shell(name, "shoal node update --availability drain $(shoal info -f '{{.Swarm.NodeID}}')")
-    node.run_shell(name, f'until [ -z "$({tasks})" ]; do sleep 0.2; done')
-    node.run_shell(
-        name, f"until ! shoal service ps {name}_web --format '{{{{.CurrentState}}}}' | grep Running; do sleep 0.2; done"
-    )
+    cluster = node.lab.cluster
+    cluster.ask("node", "update", "--availability", "drain", "manager1")
+    cluster.until(lambda: all(task.state != "Running" for task in cluster.tasks(f"{name}_web")), "the task has stopped")
+    cluster.until(lambda: not service_containers(node.lab.hosts[0], f"{name}_web"), "its container has stopped")
     node.run_shell(name, "shoal up --wait --wait-timeout 20 || true")
     return _read_architecture(node, name)
 
@@ -40,8 +39,13 @@ def _deploy(node: Node, name: str, service: str) -> None:
     worker.stop()
     worker.start()
     node.lab.cluster.until_ready()
-    node.run_shell(name, "until shoal node inspect $(shoal node ls -q) | grep -q aarch64; do sleep 0.2; done")
-    node.run_shell(name, f'{_WRITE_DOCKERFILE}; echo "services: {{web: {service}}}" >compose.yaml; shoal up --wait')
+    node.lab.cluster.until(
+        lambda: "arm64" in node.lab.cluster.ask("node", "inspect", worker.name), "the worker reports arm64"
+    )
+    node.run_shell(
+        name,
+        f'{_WRITE_DOCKERFILE}; echo "services: {{web: {service}}}" >compose.yaml; shoal up --wait --wait-timeout 60',
+    )
 
 
 def _read_architecture(node: Node, name: str) -> str:
