@@ -166,10 +166,21 @@ class BackupScheduler:
             await self._record_status(
                 name, replace(before, last_attempt_at=started, failures=before.failures + 1, error=message)
             )
-            return
-        await self._record_status(name, after)
+        else:
+            await self._record_status(name, after)
+            self._queues[plan.to].request_retention(name)
+
         for volume in await self._queues[plan.to].claim_retention(name):
             await self._apply_and_record_retention(volume, plan.to)
+        self._report_overdue_retention(plan.to)
+
+    def _report_overdue_retention(self, target: str) -> None:
+        """Report the policies that an upload keeps from being applied. The next attempt at each ends its report."""
+        plans = self.active_plans()
+        for name, uploader in self._queues[target].list_overdue_retention().items():
+            if name in plans and plans[name].plan.to == target and plans[name].plan.keep:
+                cause = f"it needs the repository's exclusive lock, and waits for the upload of volume {uploader}"
+                duty_ledger().mark_stuck(Duty.BACKUP_RETENTION, name, cause)
 
     async def _apply_and_record_retention(self, name: str, target: str) -> None:
         """Apply the volume's current policy, which may have changed since its backup."""

@@ -6,13 +6,16 @@ They take turns, so that each finds the free space that the earlier staging copi
 2. after MAX_HOOK_TURN_SECONDS if it has hooks, because they may hang.
 
 Retention needs restic's exclusive lock. It therefore runs during a turn, and is postponed while another backup uploads. Once it has been
-postponed for MAX_RETENTION_DELAY, rule 1 is suspended, so that overlapping uploads cannot prevent it forever.
+postponed for MAX_RETENTION_DELAY, it is overdue:
+
+3. If one upload has run for that long, only its end can help. The other backups continue, and a warning names it.
+4. Otherwise, uploads overlap without a pause. Rule 1 is suspended, so that they cannot prevent retention forever.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 
 MAX_TURN_SECONDS = 30.0
@@ -30,7 +33,7 @@ class BackupQueue:
         self._is_turn_long = False
         self._timers: list[asyncio.TimerHandle] = []
         self._waiting: set[str] = set()
-        self._uploading: set[str] = set()
+        self._uploading: dict[str, float] = {}  # start times by volume, oldest first
         self._retention_due_at: dict[str, float] = {}  # by volume, on the event loop's clock
 
     def list_waits(self) -> dict[str, str]:
@@ -46,19 +49,27 @@ class BackupQueue:
         try:
             yield
         finally:
-            self._uploading.discard(name)
+            self._uploading.pop(name, None)
             self._release(name)
 
     def report_upload(self, name: str) -> None:
         """Note that the volume's staging copy is complete, and restic is saving it."""
-        self._uploading.add(name)
+        self._uploading.setdefault(name, asyncio.get_running_loop().time())
         self._release_if_uploading()
 
-    async def claim_retention(self, name: str) -> list[str]:
-        """Note that the volume's backup has succeeded, and return the volumes whose retention it must apply now."""
-        self._uploading.discard(name)
+    def request_retention(self, name: str) -> None:
         self._retention_due_at.setdefault(name, asyncio.get_running_loop().time())
-        if self._uploading:
+
+    def list_overdue_retention(self) -> dict[str, str]:
+        """Return, for each volume whose retention is overdue, the volume with the oldest running upload."""
+        if not self._uploading:
+            return {}
+        return dict.fromkeys(_select_overdue(self._retention_due_at), next(iter(self._uploading)))
+
+    async def claim_retention(self, name: str) -> list[str]:
+        """Note that the volume's backup has succeeded or failed, and return the volumes whose retention it must apply now."""
+        self._uploading.pop(name, None)
+        if self._uploading or not self._retention_due_at:
             return []
 
         if self._current != name:
@@ -89,9 +100,8 @@ class BackupQueue:
         self._on_change()
 
     def _release_if_uploading(self) -> None:
-        now = asyncio.get_running_loop().time()
-        is_retention_overdue = now - min(self._retention_due_at.values(), default=now) > MAX_RETENTION_DELAY
-        if self._is_turn_long and self._current in self._uploading and not is_retention_overdue:
+        needs_pause = _select_overdue(self._retention_due_at) and not _select_overdue(self._uploading)
+        if self._is_turn_long and self._current in self._uploading and not needs_pause:
             self._release(self._current)
 
     def _release(self, name: str) -> None:
@@ -105,3 +115,9 @@ class BackupQueue:
         if self._is_turn_long:
             self._is_turn_long = False
             self._on_change()
+
+
+def _select_overdue(times: Mapping[str, float]) -> list[str]:
+    """Return the volumes whose time lies more than MAX_RETENTION_DELAY in the past."""
+    now = asyncio.get_running_loop().time()
+    return [name for name, time in times.items() if now - time > MAX_RETENTION_DELAY]

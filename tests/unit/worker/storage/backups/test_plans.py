@@ -45,6 +45,7 @@ class FakeRepository:
         self.lock_conflicts = 0
         self.upload_hours: dict[str, float] = {}  # by volume
         self.uploading: set[str] = set()
+        self.interrupted: set[str] = set()  # volumes whose upload fails once
         self.max_staging_copies = 10
         self._staging_copies = StagingCopies()
         self.on_backup: Callable[[], None] = lambda: None
@@ -85,6 +86,9 @@ class FakeRepository:
                 yield {"status": "Saving"}
                 await asyncio.sleep(HOUR / 10)
                 report_progress()
+                if name in self.interrupted:
+                    self.interrupted.remove(name)
+                    raise Unavailable("connection lost")
         self.on_backup()
         self.backups.append((name, round((self.clock() - START) / HOUR, 2)))
         yield {"aux": {"Size": 7}}
@@ -376,6 +380,40 @@ def test_backup_without_room_for_its_copy_waits_for_the_upload_and_names_it(tmp_
 
         await hours(1.1)
         assert (repository.backups, scheduler.list_waits()) == ([("data", 2.0), ("other", 2.0)], {})
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_upload_of_a_week_holds_back_no_backup_even_if_it_is_interrupted(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        ledger = start_duty_ledger()
+
+        def list_postponed() -> dict[str, str]:
+            return {item.subject: item.cause for item in ledger.list_overdue() if item.duty == "backup retention"}
+
+        repository.upload_hours = {"data": 168, "cache": 5}
+        intervals = {"data": 24, "other": 1, "cache": 12}
+        start().set_desired({name: make_placement(name, hours=every) for name, every in intervals.items()}, OFFSITE)
+        await hours(20)
+        assert list_postponed() == {}
+
+        await hours(30)
+        assert list_postponed().keys() == {"other", "cache"}
+        assert "waits for the upload of volume data" in list_postponed()["other"]
+
+        while "cache" in repository.uploading:
+            await hours(0.1)
+        repository.interrupted = {"data"}
+        await hours(0.2)
+        assert {name for name, _ in repository.retention_calls} == {"other", "cache"}
+        assert list_postponed() == {}
+
+        await hours(100)
+        times = [hour for name, hour in repository.backups if name == "other"]
+        assert times[-1] > 148
+        assert max(later - earlier for earlier, later in pairwise(times)) < 1.6
 
     run_scenario(tmp_path, scenario)
 
