@@ -1,7 +1,8 @@
 """Measures `shoal volume download` of one small file from a 2 GB backup, compared with `restic dump` of that file.
 
 Both read the same directory repository with a warm cache, and write the file to tmpfs. restic is given the snapshot's ID, whereas Shoal
-selects the snapshot. With `--at`, Shoal cannot start to read before it has selected one.
+selects the snapshot. The node remembers a directory's snapshots until they change. The first download after a change needs one more
+restic process to list them, as does every download from a server, and is measured separately.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ def _measure(count: int) -> Iterator[BenchResult]:
         note = Path(name, "note")
 
         _fill(Path(daemon.call_api("/volumes/create", "POST", body={"Name": "data"})["Mountpoint"]), count)
+        daemon.call_api("/volumes/create", "POST", body={"Name": "other"})
         key.write_bytes(_run(*shoal, "target", "add", "offsite", repository))
         _run(*shoal, "backup", "data", "--to", "offsite")
         snapshot = _run(*shoal, "snapshots", "-q", "offsite").decode().strip()
@@ -63,13 +65,17 @@ def _measure(count: int) -> Iterator[BenchResult]:
             note.unlink()
             return milliseconds
 
-        newest, by_time, theirs = interleaved_medians(
+        def time_download_after_change() -> float:
+            _run(*shoal, "backup", "other", "--to", "offsite")
+            return time_command(*download)
+
+        after_change, unchanged, theirs = interleaved_medians(
             ROUNDS,
+            time_download_after_change,
             lambda: time_command(*download),
-            lambda: time_command(*download, "--at", "0s"),
             lambda: time_command(*dump),
         )
-    for figure, value in ((f"download_{count}_files", newest), (f"download_at_{count}_files", by_time)):
+    for figure, value in ((f"download_{count}_files", unchanged), (f"first_download_{count}_files", after_change)):
         yield BenchResult(name=figure, value=value, unit="ms", peer="restic dump", peer_value=theirs)
 
 

@@ -163,15 +163,30 @@ def test_recreated_volume_requires_the_same_choice_as_a_restore(shoald: Daemon, 
     assert download == restore.replace("restore twice", "download twice note DESTINATION")
 
 
-def test_download_does_not_depend_on_the_newest_backup_to_another_target(shoald: Daemon, tmp_path: Path) -> None:
+def test_selection_follows_changes_that_another_program_makes_to_a_directory(shoald: Daemon, tmp_path: Path) -> None:
     note = create_volume(shoald, "changed") / "note"
-    output_of(shoald, "target", "add", "second", shoald.directory / "second")
-    for target in ("second", "spare"):
-        note.write_text(target)
-        output_of(shoald, "backup", "changed", "--to", target)
+    repository = shoald.directory / "changed"
+    output_of(shoald, "target", "add", "second", repository)
 
-    output_of(shoald, "download", "changed", "note", tmp_path, "--from", "second")
-    assert (tmp_path / "note").read_text() == "second"
+    def download() -> str:
+        output_of(shoald, "download", "changed", "note", tmp_path / "note", "--from", "second")
+        return (tmp_path / "note").read_text()
+
+    note.write_text("first")
+    output_of(shoald, "backup", "changed", "--to", "second")
+    first = {*repository.glob("snapshots/*")}
+    note.write_text("second")
+    output_of(shoald, "backup", "changed", "--to", "second")
+    (second,) = {*repository.glob("snapshots/*")} - first
+    assert download() == "second"
+
+    second.rename(repository / "hidden")
+    assert download() == "first"
+    (repository / "hidden").rename(second)
+    assert download() == "second"
+
+    (tmp_path / "key").write_text("wrong")
+    assert "wrong key" in error_of(shoald, "files", "changed", "--from", "second", "--key-file", tmp_path / "key")
 
 
 def test_restic_waits_for_a_slow_client_and_stops_when_it_disconnects(shoald: Daemon) -> None:

@@ -1,14 +1,12 @@
 """Lists and downloads the files of a backup. restic's output is streamed, and nothing is written to this node's volumes.
 
-Each restic process spends half a second on deriving its key, and a download needs three: `snapshots` for the selection, `ls` for the
-file's type and permissions, and `dump`. So the last two start immediately, on the snapshot that will probably be selected. If the
-selection is another one, they start again.
+Each restic process spends half a second on deriving its key. A download therefore runs `ls`, for the file's type and permissions,
+concurrently with `dump`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from typing import Any, NamedTuple
@@ -21,11 +19,10 @@ from worker.storage.backups.file_archive import archive_directory, archive_file
 from worker.storage.backups.file_entries import BackupFile, BackupPath, parse_file_listing
 from worker.storage.backups.operations import BackupOperations, TargetRef
 from worker.storage.backups.repository import BackupRepository
-from worker.storage.backups.selection import SnapshotQuery, select_backup_snapshot
+from worker.storage.backups.selection import select_backup_snapshot
 from worker.storage.backups.snapshots import BackupSnapshot
 
 UNVERIFIED_LISTING_TIMEOUT = 15  # seconds, after which the repository's server may be the cause
-_SNAPSHOT_ID = re.compile(r"[0-9a-f]{1,64}")
 
 
 class BackupSource(NamedTuple):
@@ -98,32 +95,15 @@ class BackupFileReader:
         """Select the snapshot, and yield it with the output of each restic command for `path`. The block's end stops them."""
         query = self._backups.build_query(path.volume, source.at, source.node)
         repository = await self._backups.open_known_repository(source.ref, source.key)
+        snapshots = await _list_snapshots(repository, path.volume)
+        snapshot = select_backup_snapshot(snapshots, path.volume, query, source.command)
+
         async with AsyncExitStack() as processes:
-
-            async def start_commands(snapshot_id: str) -> list[AsyncGenerator[bytes, None]]:
-                arguments = ("--no-lock", snapshot_id, path.absolute)
-                start = repository.restic.start
-                return [await processes.enter_async_context(start(*command, *arguments)) for command in commands]
-
-            likely_id = self._guess_snapshot_id(path.volume, query)
-            outputs = await start_commands(likely_id) if likely_id else []
-
-            snapshots = await _list_snapshots(repository, path.volume)
-            snapshot = select_backup_snapshot(snapshots, path.volume, query, source.command)
-            if not query.id and not query.latest and not query.node:
-                self._backups.newest_snapshots[path.volume] = snapshot.id
-
-            if not (likely_id and snapshot.id.startswith(likely_id)):
-                await processes.aclose()
-                outputs = await start_commands(snapshot.id)
+            outputs = []
+            for command in commands:
+                process = repository.restic.start(*command, "--no-lock", snapshot.id, path.absolute)
+                outputs.append(await processes.enter_async_context(process))
             yield snapshot, outputs
-
-    def _guess_snapshot_id(self, volume: str, query: SnapshotQuery) -> str:
-        """Return a prefix of the ID that will probably be selected, or ""."""
-        if query.latest:
-            return ""
-        likely_id = query.id or self._backups.newest_snapshots.get(volume, "")
-        return likely_id if _SNAPSHOT_ID.fullmatch(likely_id) else ""
 
 
 async def _list_snapshots(repository: BackupRepository, volume: str) -> list[BackupSnapshot]:

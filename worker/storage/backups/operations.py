@@ -22,7 +22,7 @@ from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.peers.client import PeerClient
 from worker.storage.backups.missed_paths import find_missed_paths
-from worker.storage.backups.repository import BackupRepository, ProgressMessages, progress_message
+from worker.storage.backups.repository import BackupRepository, ProgressMessages, SnapshotListings, progress_message
 from worker.storage.backups.restic import ResticRunner
 from worker.storage.backups.restore_check import check_snapshots_restore
 from worker.storage.backups.restore_space import RestoreSpaceGuard
@@ -97,8 +97,8 @@ class BackupOperations:
         self._init_locks = KeyedLocks()
         self._restore_locks = KeyedLocks()
         self._staging_copies = StagingCopies()
+        self._listings: SnapshotListings = {}
         self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
-        self.newest_snapshots: dict[str, str] = {}  # IDs by volume; only a hint, for files.py
         self.targets = BackupTargetStore(self.settings.root / "backups")
 
     async def back_up(self, name: str, ref: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
@@ -116,7 +116,6 @@ class BackupOperations:
                 async for message in messages:
                     self._set_progress(name, progress := progress.updated_from(message))
                     if result := message.get("aux"):
-                        self.newest_snapshots[name] = result["ID"]
                         attributes = {"target": target, "snapshot": result["ID"], "size": str(result["Size"])}
                         self.events.publish("volume", "backup", name, attributes)
                     yield message
@@ -273,7 +272,7 @@ class BackupOperations:
 
     def repository(self, target: Target) -> BackupRepository:
         """Return the repository of a target that is known to work."""
-        return BackupRepository(self._restic(target))
+        return BackupRepository(self._restic(target), self._listings)
 
     async def list_snapshots(self, ref: TargetRef, volume: str = "", key: str = "") -> Sequence[BackupSnapshot]:
         """Return the volume snapshots of all nodes, oldest first."""

@@ -30,6 +30,7 @@ from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot, assign_s
 
 ProgressMessages = AsyncGenerator[dict[str, Any], None]
 SAVING_STATUS = "Saving"  # of the progress messages of an upload
+SnapshotListings = dict[tuple[str, str], bytes]  # the last output of `restic snapshots`, by directory and key
 FORGET_BATCH_SIZE = 1000  # snapshot IDs per command line
 
 
@@ -52,14 +53,26 @@ class _ResticStats(msgspec.Struct, frozen=True):
 class BackupRepository:
     """Operates on an existing repository. All methods may raise ShoalError, and Conflict means that the repository is locked."""
 
-    def __init__(self, restic: ResticRunner) -> None:
+    def __init__(self, restic: ResticRunner, listings: SnapshotListings | None = None) -> None:
         self.restic = restic
         self.target = restic.target
+        self._listings = {} if listings is None else listings
 
     async def list_snapshots(self, name: str = "") -> list[BackupSnapshot]:
         """Return the snapshots of one volume, or of all, oldest first."""
-        output = await self.restic.run("snapshots", "--json", "--no-lock")
-        return await asyncio.to_thread(_parse_snapshots, output, name)
+        return await asyncio.to_thread(_parse_snapshots, await self._read_listing(), name)
+
+    async def _read_listing(self) -> bytes:
+        """Return the output of `restic snapshots`. A directory's last output is reused while it has the same snapshots."""
+        directory = self.target.directory
+        previous = self._listings.get((directory, self.target.key))
+        if previous is not None and await asyncio.to_thread(_is_listing_current, previous, directory):
+            return previous
+
+        listing = await self.restic.run("snapshots", "--json", "--no-lock")
+        if directory:
+            self._listings[directory, self.target.key] = listing
+        return listing
 
     async def save(
         self,
@@ -180,6 +193,19 @@ def _format_parent_options(parent: str, existing: Sequence[BackupSnapshot]) -> l
     return ["--ignore-inode", "--parent", matches[0]]  # this also ignores the ctime
 
 
+def _is_listing_current(listing: bytes, directory: str) -> bool:
+    """Compare the snapshots' IDs with the names of their files. An ID is the hash of its file, so a snapshot never changes."""
+    try:
+        names = os.listdir(Path(directory, "snapshots"))
+    except OSError:  # restic reports the cause
+        return False
+    return {entry.id for entry in _decode_listing(listing)} == set(names)
+
+
+def _decode_listing(listing: bytes) -> list[_ResticSnapshot]:
+    return msgspec.json.decode(listing, type=list[_ResticSnapshot] | None) or []
+
+
 def _parse_snapshots(output: bytes, name: str) -> list[BackupSnapshot]:
     prefix = f"{VOLUMES_ROOT}/"
     return assign_snapshot_lineages(
@@ -190,7 +216,7 @@ def _parse_snapshots(output: bytes, name: str) -> list[BackupSnapshot]:
             time=entry.time.astimezone(UTC),
             tags=entry.tags or [],
         )
-        for entry in msgspec.json.decode(output, type=list[_ResticSnapshot] | None) or []
+        for entry in _decode_listing(output)
         for path in entry.paths
         if path.startswith(prefix) and name in ("", path.removeprefix(prefix))
     )
