@@ -69,3 +69,15 @@ def test_service_resumes_with_its_data_if_the_backup_does_not_fit(shop: ClusterL
 
     manager.shoal(*RESTORE, "--in-place", "--use-reserve")
     assert run_in_db(shop, worker, "cat /data/rows") == "saved"
+
+
+def test_service_keeps_running_if_the_disk_can_spare_nothing(shop: ClusterLab) -> None:
+    manager, worker = shop.hosts
+    run_in_db(shop, worker, "dd if=/dev/urandom of=/data/film bs=1M count=40")
+    manager.shoal(*BACK_UP)
+    containers = service_containers(worker, "shop_db")
+    worker.fill(leave=4 << 20)
+
+    with pytest.raises(LabError, match="--use-reserve"):
+        manager.shoal(*RESTORE, "--in-place")
+    assert service_containers(worker, "shop_db") == containers

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.api.response_values import timestamp_json
 from common.compose.names import STACK_LABEL
-from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
+from common.errors import Conflict, Forbidden, InvalidArgument, NoSpace, NotFound, ShoalError, Unavailable
 from common.masking import mask_credentials
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
@@ -206,6 +206,8 @@ class BackupRouter:
                 "stop the services and use --rename-existing"
             )
         snapshot = await self._plan_routed_restore(routed)
+        if snapshot.space_error:
+            raise NoSpace(snapshot.space_error)
         node = routed.node
         request = routed.request
 

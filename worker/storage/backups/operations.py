@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import structlog
 from msgspec.structs import asdict, replace
 
-from common.errors import Conflict, Forbidden, NotFound, ShoalError
+from common.errors import Conflict, Forbidden, NoSpace, NotFound, ShoalError
 from common.masking import mask_credentials
 from common.model import Target
 from common.model.cluster_backups import REHEARSAL_IS_READ_ONLY
@@ -341,7 +341,12 @@ class BackupOperations:
         snapshot = select_backup_snapshot(await repository.list_snapshots(name), name, query, command)
 
         warning = self._describe_shortage(name, await repository.restore_size(snapshot), use_reserve=use_reserve)
-        return RestorePlan(**asdict(snapshot), warnings=[warning] if warning else [])
+        plan = RestorePlan(**asdict(snapshot), warnings=[warning] if warning else [])
+        try:
+            RestoreSpaceGuard(self.settings.root / "volumes", None, use_reserve=use_reserve).check()
+        except NoSpace as error:
+            return replace(plan, space_error=error.message)
+        return plan
 
     def _describe_shortage(self, name: str, size: int, *, use_reserve: bool) -> str:
         guard = RestoreSpaceGuard(self.settings.root / "volumes", size, use_reserve=use_reserve)

@@ -190,7 +190,7 @@ class ResticRunner:
         )
         async with proxy.serve() if proxy else nullcontext(self.target.repository) as address:
             environment = self._environment(address)
-            if guard and not guard.is_known_to_fit():
+            if guard and not guard.can_preallocate():
                 environment[NO_PREALLOCATION_VARIABLE] = "1"
             command = python_command("worker.storage.backups.inside", *namespace, "restic", *arguments, env=environment)
             with create_stderr_file() as file:

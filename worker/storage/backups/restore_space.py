@@ -35,19 +35,20 @@ class RestoreSpaceGuard:
         else:
             self._min_free = reserve + min(reserve // 2, _MAX_MARGIN)
 
-    def is_known_to_fit(self) -> bool:
-        return self._size is not None and self._size <= self._measure_spare_bytes()
+    def can_preallocate(self) -> bool:
+        """Return whether all files fit immediately, before a pool has grown. Raises NoSpace."""
+        return self._size is not None and self._size <= self.check()
 
     def describe_shortage(self, subject: str) -> str:
         """Return a warning that `subject` may not fit, or ""."""
-        if self._size is None or self.is_known_to_fit():
+        spare = self._measure_spare_bytes()
+        if self._size is None or self._size <= spare:
             return ""
 
-        spare = max(self._measure_spare_bytes(), 0)
         limit = "the disk is full" if self._use_reserve else "it reaches the space that is reserved for applications"
         return (
             f"{subject} may not fit: it needs up to {format_size(self._size, 3)}, but {self._describe_disk()} can spare "
-            f"{format_size(spare, 3)}. The restore stops and removes its partial data before {limit}"
+            f"{format_size(max(spare, 0), 3)}. The restore stops and removes its partial data before {limit}"
         )
 
     def check(self) -> int:

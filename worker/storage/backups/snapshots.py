@@ -86,6 +86,7 @@ class RestorePlan(BackupSnapshot, frozen=True, kw_only=True):
     """Describes the snapshot that a restore would use, and what the user should know before it starts."""
 
     warnings: list[str] = []
+    space_error: str = ""  # set if the disk can spare nothing, so that the restore would certainly fail
 
 
 def format_snapshot_tags(identity: VolumeIdentity, created_at: datetime, cluster_id: str) -> list[str]:
