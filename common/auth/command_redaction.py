@@ -6,8 +6,8 @@ The commands of an object are searched for the values of its own stack. If a res
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator, Mapping
+from typing import Any, Protocol
 
 import msgspec
 
@@ -42,7 +42,11 @@ class StackValues(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 ValuesByStack = Mapping[str, StackValues]  # "" is the key for the objects outside stacks
-ValueReader = Callable[[], Awaitable[ValuesByStack]]
+
+
+class ValueReader(Protocol):
+    async def __call__(self, stack: str = "") -> ValuesByStack:
+        """Return the values of one stack, or by default those of the whole cluster."""
 
 
 def may_show_command(body: bytes) -> bool:

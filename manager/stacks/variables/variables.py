@@ -75,8 +75,10 @@ def read_inherited_variables(view: StoreView, stack: str, vault: Vault) -> Varia
 
 def _read_own_values(view: StoreView, stack: str, vault: Vault) -> dict[str, str]:
     record = find_stack_variables(view, stack)
-    if record is None:
-        return {}
+    return unseal_values(record, vault) if record else {}
+
+
+def unseal_values(record: StackVariables, vault: Vault) -> dict[str, str]:
     return {each.key: vault.unseal(record.id, each.sealed).decode() for each in record.variables}
 
 

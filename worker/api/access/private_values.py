@@ -21,10 +21,12 @@ class PrivateValueReader:
         self._manager = manager
         self._list_containers = list_containers
 
-    async def read(self) -> ValuesByStack:
+    async def read(self, stack: str = "") -> ValuesByStack:
         """Raises Unavailable, in which case the response must not be sent."""
-        body = await self._manager.call("GET", PRIVATE_VALUES_PATH)
+        body = await self._manager.call("GET", PRIVATE_VALUES_PATH, stack=stack)
         values = msgspec.json.decode(body, type=dict[str, StackValues])
+        if stack:
+            return values
 
         standalone = (each for each in self._list_containers() if TASK_LABEL not in each.labels)
         own = (variable.partition("=")[2] for each in standalone for variable in each.config.env or ())

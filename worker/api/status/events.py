@@ -18,9 +18,11 @@ from common.api.timestamps import parse_timestamp_ns
 from common.auth import caller
 from common.auth.command_redaction import CommandRedactor, may_show_command
 from common.auth.redaction import redact_labels
+from common.compose.names import STACK_LABEL
 from worker.api.access.private_values import VALUE_READER
 from worker.api.versions.negotiation import api_version_of_request
 from worker.api.versions.serving import adapt_response_to_api_version
+from worker.engine.container.container import TASK_LABEL
 from worker.host.events import EngineEvent, EventBus
 from worker.membership.manager_api import LocalManagerClient
 
@@ -88,8 +90,16 @@ async def _encode_events(
             if caller.current_caller().role == caller.VIEW:  # the attributes include the object's labels
                 fields["Actor"]["Attributes"] = redact_labels(event.actor.attributes)
                 if may_show_command(msgspec.json.encode(fields)):
-                    fields = CommandRedactor(await request[VALUE_READER]()).redact(fields)
+                    fields = await _redact_commands(request, event, fields)
             yield prefix + msgspec.json.encode(adapt_response_to_api_version("GET /events", request, fields)) + b"\n"
+
+
+async def _redact_commands(request: web.Request, event: EngineEvent, fields: dict[str, Any]) -> Any:
+    """Each health check causes events, so read only the values of a task's own stack."""
+    attributes = event.actor.attributes
+    stack = attributes.get(STACK_LABEL, "") if TASK_LABEL in attributes else ""
+    values = await request[VALUE_READER](stack)
+    return await asyncio.to_thread(lambda: CommandRedactor(values).redact(fields))
 
 
 def _with_legacy_fields(event: EngineEvent) -> dict[str, Any]:
