@@ -240,7 +240,8 @@ class Revision(Spec, frozen=True, kw_only=True):
     `service_sources` overrides `source` for the services that run another commit, as after a partial deploy. `service_files`
     does the same for secrets and configs.
 
-    `hostnames` lists the names that need ACME certificates. Earlier releases did not record them.
+    `hostnames` lists the names that need ACME certificates, and `published_names` those that other stacks resolve, by shared network.
+    Earlier releases did not record them.
 
     `progress` has a record for each service, by compose key, from which `status` and `error` follow (manager/state/stacks/progress.py). The
     status is "" for revisions from before 0.2.0.
@@ -267,6 +268,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     origin: ProjectOrigin | None = None
     service_sources: dict[str, RevisionSource | None] = {}
     service_files: list[ServiceFile] = []
+    published_names: dict[str, list[str]] = {}
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
-from common.compose.service_names import compose_service_key
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Network, Node, PortConfig, Preview, PreviewGroup, Service, Task, TaskState, WebRoute
 from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
@@ -23,7 +22,12 @@ from manager.state.lookup import stack_name_of
 from manager.state.previews.preview_routes import protect_preview_routes
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.services.holds import awaits_sole_dependency, find_held_ports, find_sole_dependents
-from manager.state.services.network_names import find_yielding_services, is_hostname_published, list_private_aliases
+from manager.state.services.network_names import (
+    are_generated_names_published,
+    find_yielding_services,
+    is_hostname_published,
+    list_private_aliases,
+)
 from manager.state.services.port_claims import port_claim
 from manager.state.services.replacement import is_replacing_task
 from manager.state.tasks.scale import wakes_on_request
@@ -32,7 +36,7 @@ from manager.state.tasks.specs import route_ports, target_port_overrides, task_t
 from manager.state.tasks.task_counts import permanently_finished_tasks
 from manager.state.web.maintenance import apply_maintenance
 from manager.store.base import StoreView
-from manager.store.indices import networks_of_service, qualify_service_name, slot_key
+from manager.store.indices import generated_name_prefix, networks_of_service, qualify_service_name, slot_key
 
 _ACTIVE_STATES = (TaskState.RUNNING, TaskState.COMPLETE)  # desired states; the latter is that of a job's task
 
@@ -141,7 +145,7 @@ def endpoints_affected_by_hold(view: StoreView, service: Service) -> Iterable[st
 
 
 def endpoints_affected_by_names(view: StoreView, versions: Sequence[Service]) -> Iterable[str]:
-    """Yield the IDs of other services' endpoints whose hostname a service takes or releases. `versions` surround its change."""
+    """Yield the IDs of other services' endpoints whose names a service takes or releases. `versions` surround its change."""
     if len(versions) > 1 and versions[0].spec is versions[1].spec:
         return
     for version in versions:
@@ -222,9 +226,10 @@ def _backends(
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
     private = (_within_stack(service, name) for name in service_aliases.private)
     service_names = {name.lower() for name in (service.spec.name, *service_aliases.published, *private)}
+    name_prefix = _scope_generated_prefix(view, service, network_id)
     for task in tasks:
         if (backend := build_task_backend(task, network_id)) is not None:
-            aliases = _compose_container_names(service, task.slot)
+            aliases = [f"{name_prefix}-{task.slot}"] if name_prefix and task.slot else []
             hostname = "" if is_ingress else task.status.dns_name
             if _can_resolve_hostname(view, service, hostname):
                 scoped = _scope_task_hostname(view, service, task, network_id)
@@ -295,12 +300,12 @@ def _is_started(task: Task) -> bool:
     return running and task.desired_state in _ACTIVE_STATES
 
 
-def _compose_container_names(service: Service, slot: int) -> list[str]:
-    """Return the Docker Compose container name under which the project's other containers resolve this task."""
-    labels = service.spec.labels
-    if not slot or not runtime_policy(labels).has_project_names:
-        return []
-    return [f"{labels.get(STACK_LABEL, '')}-{compose_service_key(service.spec.name, labels)}-{slot}"]
+def _scope_generated_prefix(view: StoreView, service: Service, network_id: str) -> str:
+    """Return the start of the Docker Compose container names, as aliases of the service's backends, or "" if it has none."""
+    prefix = generated_name_prefix(service.spec)
+    if not prefix or are_generated_names_published(view, service, network_id):
+        return prefix
+    return _within_stack(service, prefix)
 
 
 def _vip(service: Service, network_id: str) -> str:
@@ -319,7 +324,7 @@ def _list_aliases(view: StoreView, service: Service, network_id: str) -> _Aliase
         return _Aliases([], ())  # the ingress network
 
     template = service.spec.task_template
-    published = [alias for attachment in attachments for alias in attachment.aliases]
+    published = [alias for attachment in attachments for alias in attachment.aliases if _is_plain_name(alias)]
     private = [alias for attachment in attachments for alias in list_private_aliases(service.spec, attachment)]
     if template.container_spec and template.container_spec.container_name:
         published.append(template.container_spec.container_name)
@@ -342,6 +347,11 @@ def _within_stack(service: Service, name: str) -> str:
     return f"{stack_name_of(service)}/{name}"
 
 
+def _is_plain_name(name: str) -> bool:
+    """Return False for a name that nodes would mistake for a result of `_within_stack`, and thus for another stack's own name."""
+    return "/" not in name
+
+
 def _service_hostname(view: StoreView, service: Service) -> str:
     """Return a compose service's literal `hostname`, which resolves to the VIP because clients such as nginx keep the address.
 
@@ -357,7 +367,7 @@ def _service_hostname(view: StoreView, service: Service) -> str:
 
 def _can_resolve_hostname(view: StoreView, service: Service, hostname: str) -> bool:
     """Return False if the hostname would divert a service's clients. A one-off command inherits that of its service."""
-    if not hostname or hostname == "localhost" or ONE_OFF_LABEL in service.spec.labels:
+    if hostname in ("", "localhost") or not _is_plain_name(hostname) or ONE_OFF_LABEL in service.spec.labels:
         return False
     return not view.find(Service, "name", qualify_service_name(service.spec, hostname))
 

@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from common.compose.names import CONFINED_LABEL
 from common.compose.runtime_policy import labels_for_older_worker
 from common.model import (
     EPOCH,
@@ -59,6 +60,7 @@ from manager.state.images.foreign_images import find_foreign_images
 from manager.state.images.standby import find_standby_groups
 from manager.state.previews.previews import find_preview_id
 from manager.state.services.holds import backend_ports, drains_connections, is_restoring_version_without_ports
+from manager.state.services.network_names import has_private_hostname
 from manager.state.services.policy import must_reopen_ports
 from manager.state.services.port_claims import port_claim
 from manager.state.stacks.path_files import find_task_generations
@@ -360,7 +362,7 @@ class NodeAssignments:
                 fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,
                 preview_id=find_preview_id(view, service) if self._supports_previews else "",
             )
-        resolved = _without_name_scopes(resolved)
+        resolved = _without_name_scopes(_with_hidden_hostname(resolved))
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:
             # The service was deleted, so keep the spec that was last sent.
@@ -477,6 +479,14 @@ def _should_serve(task: Task | None) -> bool:
 def _without_status(task: Task) -> Task:
     """Return the task without the fields that change with worker reports, which wire.digest also ignores."""
     return replace(task, status=_NO_STATUS, version=_NO_VERSION, updated_at=EPOCH)
+
+
+def _with_hidden_hostname(task: Task) -> Task:
+    """Keep the node from resolving a private hostname for all of its containers, even if an admin made the last change."""
+    if task.confined or task.spec is None or task.spec.container_spec is None or not has_private_hostname(task.spec):
+        return task
+    container = replace(task.spec.container_spec, labels={**task.spec.container_spec.labels, CONFINED_LABEL: ""})
+    return replace(task, spec=replace(task.spec, container_spec=container))
 
 
 def _without_name_scopes(task: Task) -> Task:

@@ -90,6 +90,15 @@ class StackOwnership:
             return ""
         return max(filter(literal.startswith, prefixes), key=len, default="")[:-1]
 
+    def owner_of_dns_name(self, name: str) -> str:
+        """Like `owner_of_name`, but DNS ignores case, so a name that matches a longer stack's prefix that way has no owner."""
+        owner = self.owner_of_name(name)
+        literal, template, _ = name.lower().partition("{{")
+        for prefix in (f"{stack.lower()}_" for stack in self.stacks if len(stack) > len(owner)):
+            if literal.startswith(prefix) or (template and prefix.startswith(literal)):
+                return ""
+        return owner
+
     def owner_of_repository(self, repository: str) -> str:
         """Return the owner of a repository named STACK, STACK/NAME, STACK_NAME or STACK-NAME, which `shoal up` uses for built images."""
         if repository not in self._repositories:

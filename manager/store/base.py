@@ -170,6 +170,7 @@ class StoreView(Protocol):
         * Service: "depends_on" (lowercase full names), "port" (claimed ports, as "80/tcp"), "volume" (mounted names, "{{" for
           templates), "web" ("shop.example.com/api"), "host" and "redirect" (route hostnames), "stack" (its stack label),
           "scale" (see `scale_key`), "container_name" ("postgres", or "shop-db-*" if a compose service sets none).
+        * Service: "numbered_name" and "yields_to" (names that two stacks may both have, see manager/state/services/network_names.py).
         * Service: "uses", "past_uses" and "rollback" (resources of the current spec, past templates and the previous spec).
           Stack: "rollback" (resources of all revisions). Only manager/state/references.py interprets these.
         * Service, Network, Secret and Config: "pending_delete" ("true").

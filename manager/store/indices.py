@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from operator import attrgetter
@@ -18,6 +19,7 @@ from common.compose.service_names import cluster_service_name, compose_service_k
 from common.compose.sidecars import list_group_owner_names
 from common.model import (
     Config,
+    ContainerSpec,
     Network,
     Node,
     PortConfig,
@@ -37,7 +39,7 @@ from common.model import (
     VolumePlacement,
 )
 from common.model.registry import repository_object_id
-from common.model.service import UNLESS_TAKEN_SCOPE
+from common.model.service import PRIVATE_SCOPE, UNLESS_TAKEN_SCOPE
 from common.model.stop_reason import INTERRUPTIONS
 from common.net.address_numbers import address_to_int
 from common.project_paths import stack_of_project_volume
@@ -78,6 +80,7 @@ def _index_on(*fields: str, ignores_case: bool = False) -> Callable[[KeyExtracto
 
 
 TEMPLATE_KEY = "{{"
+_NUMBERED_NAME = re.compile(r"(.+)-\d+")
 _UNNAMED_KINDS = (Task, RegistryTag, RegistryManifest, RegistryBlob, RegistryContent)
 
 
@@ -194,9 +197,32 @@ def _container_name_keys(service: Service) -> Iterable[str]:
     container = spec.task_template.container_spec
     if container and container.container_name:
         return (container.container_name,)
-    if runtime_policy(spec.labels).has_project_names:
-        return (f"{spec.labels.get(STACK_LABEL, '')}-{compose_service_key(spec.name, spec.labels)}-*",)
-    return ()
+    prefix = generated_name_prefix(spec)
+    return (f"{prefix}-*",) if prefix else ()
+
+
+def generated_name_prefix(spec: ServiceSpec) -> str:
+    """Return Docker Compose's name for the service's containers without "-NUMBER", or "" if they have no such name."""
+    if not runtime_policy(spec.labels).has_project_names:
+        return ""
+    return f"{spec.labels.get(STACK_LABEL, '')}-{compose_service_key(spec.name, spec.labels)}"
+
+
+def numbered_name_key(network_id: str, prefix: str) -> str:
+    return f"{network_id}/{prefix.lower()}"
+
+
+def numbered_name_keys(spec: ServiceSpec) -> Iterable[str]:
+    """Return a key for each name of the form PREFIX-NUMBER that the service can publish on each of its networks."""
+    container = spec.task_template.container_spec or ContainerSpec()
+    common_names = (spec.name, container.container_name, f"{generated_name_prefix(spec)}-1")
+    keys = set()
+    for attachment in spec.task_template.networks:
+        hostname = "" if attachment.hostname_scope == PRIVATE_SCOPE else container.hostname
+        for name in (*common_names, hostname, *attachment.aliases):
+            if match := _NUMBERED_NAME.fullmatch(name):
+                keys.add(numbered_name_key(attachment.target, match[1]))
+    return keys
 
 
 def static_address_key(network_id: str, address: int) -> str:
@@ -384,6 +410,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "pending_delete": _PENDING_DELETE_INDEX,
         "scale": _index_on("spec")(lambda service: (scale_key(service.spec),)),
         "container_name": _index_on("spec")(_container_name_keys),
+        "numbered_name": _index_on("spec")(lambda service: numbered_name_keys(service.spec)),
         "yields_to": _index_on("spec")(_yielding_hostname_keys),
         "stops_after": _index_on("stop")(lambda service: service.stop.after if service.stop else ()),
         "depends_on": _index_on("spec")(_dependency_keys),

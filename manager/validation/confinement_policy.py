@@ -97,6 +97,8 @@ class ConfinementPolicy:
 
     def service_violations(self, before: Service | None, after: Service) -> Iterator[str]:
         """Check only the changed settings. Unchanged settings may come from an admin, and must not block the user's scaling."""
+        if before is None:
+            yield from self._dns_name_violations("the name", after.spec.name)
         old_spec, new_spec = (
             with_label_routes(before.spec if before else ServiceSpec()),
             with_label_routes(after.spec),
@@ -185,7 +187,7 @@ class ConfinementPolicy:
             case Rule.IMAGE:
                 yield from self._image_violations(value)
             case Rule.CONTAINER_NAME:
-                yield from self._name_violations("the container name", value)
+                yield from self._dns_name_violations("the container name", value)
             case Rule.NAMESPACE_OWNER:
                 if owner := referenced_service(value):
                     yield from self._name_violations("the namespaces of service", owner)
@@ -255,6 +257,11 @@ class ConfinementPolicy:
     def _attachment_violations(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:
         """Allow every attachment. Its names cannot capture other stacks' traffic (manager/state/services/network_names.py)."""
         return iter(())
+
+    def _dns_name_violations(self, noun: str, name: str) -> Iterator[str]:
+        yield from self._name_violations(noun, name)
+        if self._owners.owner_of_dns_name(name) != self._owners.owner_of_name(name):
+            yield f"is not allowed to use {noun} {name}, which starts with another stack's name if case is ignored, as in DNS"
 
     def _name_violations(self, noun: str, name: str) -> Iterator[str]:
         if not self._caller.has_stack(self._owners.owner_of_name(name)):

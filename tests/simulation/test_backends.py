@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, SHARED_LABEL, STACK_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, CONFINED_LABEL, SHARED_LABEL, STACK_LABEL
 from common.model import Deployment, Network, Service, Task, TaskState
 from common.model.feature_gates import (
     CONNECTION_DRAINS,
@@ -15,6 +15,7 @@ from common.model.feature_gates import (
     STACK_ALIASES,
     SUPPORTED_FEATURES,
 )
+from common.model.service import PRIVATE_SCOPE
 from common.model.service_policy import BackendRole
 from common.model.task import MAX_HOLD_TIME, NetworkUse
 from common.protocol.wire import Assignments, ServiceEndpoint
@@ -434,6 +435,45 @@ def test_endpoint_is_rebuilt_when_another_stack_takes_its_old_hostname() -> None
     endpoint = subscriptions.endpoint(shop.view, id)
     assert "broker" not in endpoint.aliases
     assert "broker" in endpoint.stack_aliases
+
+
+def test_node_hides_a_private_hostname_after_an_admins_change() -> None:
+    shop = Shop(app=define(hostname="broker"))
+    (task,) = assign(shop).tasks.values()
+    assert CONFINED_LABEL not in task.spec.container_spec.labels
+
+    app = shop.named("app")
+    networks = [replace(each, hostname_scope=PRIVATE_SCOPE) for each in app.spec.task_template.networks]
+    template = replace(app.spec.task_template, networks=networks)
+    shop.commit(PutObject(replace(app, spec=replace(app.spec, task_template=template))))
+    (task,) = assign(shop).tasks.values()
+    assert CONFINED_LABEL in task.spec.container_spec.labels
+
+
+def test_name_in_the_form_of_another_stacks_private_record_is_not_published() -> None:
+    shop = Shop(app=define(hostname="shop_eu/cache", networks={"default": {"aliases": ["shop_eu/db"]}}))
+    shop.report(dns_name="shop_eu/cache")
+    assert b"shop_eu/" not in msgspec.msgpack.encode(shop.vip())
+
+
+@pytest.mark.parametrize("rival", ["generated", "alias"])
+def test_confined_generated_name_yields_to_another_stack(rival: str) -> None:
+    shop = Shop(**{"eu-db": define(), "db": define()})
+    own = shop.named("eu-db")
+    shop.commit(PutObject(replace(own, spec=replace(own.spec, confined=True))))
+    subscriptions = SubscriptionIndex()
+    id = endpoint_id(own.id, own.spec.task_template.networks[0].target)
+    assert subscriptions.endpoint(shop.view, id).backends[0].aliases == ["shop-eu-db-1"]
+
+    db = shop.named("db")
+    stack, aliases = ("shop-eu", []) if rival == "generated" else ("blog", ["shop-eu-db-1"])
+    networks = [replace(each, aliases=aliases) for each in db.spec.task_template.networks]
+    template = replace(db.spec.task_template, networks=networks)
+    labels = db.spec.labels | {STACK_LABEL: stack}
+    other = replace(db, spec=replace(db.spec, name=f"{stack}_db", labels=labels, task_template=template))
+    shop.commit(PutObject(other))
+    subscriptions.apply_change(shop.view, ObjectChange(db, other))
+    assert subscriptions.endpoint(shop.view, id).backends[0].aliases == ["shop/shop-eu-db-1"]
 
 
 def test_endpoints_name_required_dependencies_for_the_nodes_that_support_them() -> None:

@@ -27,6 +27,7 @@ from manager.stacks.deploys.partial_deploy import (
     restrict_to_selected_services,
     select_services,
 )
+from manager.stacks.deploys.published_names import limit_published_names, record_published_names
 from manager.stacks.deploys.reported_notes import record_reported_notes
 from manager.stacks.deploys.rollback import (
     find_migrations,
@@ -129,6 +130,8 @@ def plan_deploy(
     prepared = apply_moved_tag_policy(view, prepared)
     prepared = prepared._replace(services={**prepared.services, **live_specs})
     prepared = nest_project_volumes(view, prepared, is_rollback=bool(restored))
+    if restored or keeps_release:
+        prepared = limit_published_names(view, prepared, restored)
     name, deployment, translated, *_ = prepared
     skipped, skipped_jobs = _find_skipped(view, prepared, vault, restored, keeps_release=keeps_release)
     planner = _DeployPlanner(
@@ -141,7 +144,7 @@ def plan_deploy(
         skipped=skipped,
         skipped_jobs=skipped_jobs,
         live=live_specs,
-        origin=SpecOrigin.HISTORY if restored or keeps_release else SpecOrigin.FILES,
+        origin=_find_spec_origin(view, prepared, restored, keeps_release=keeps_release),
     )
     if planner.errors:
         raise DeployRejected(planner.errors)
@@ -169,6 +172,7 @@ def plan_deploy(
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
     revised = record_removed_services(view, planner.planned_view, revised)
     revised = record_enabled_services(planner.planned_view, before, revised, requested, is_from_files=is_from_files)
+    revised = record_published_names(planner.planned_view, revised)
     revised = record_checked_paths(revised, requested.checked_paths)
     failover_notes = _describe_blocked_failovers(planner.planned_view, revised, prepared)
     revised = record_reported_notes(planner.planned_view, revised, prepared.services, failover_notes)
@@ -205,9 +209,16 @@ def _find_skipped(
     if keeps_release:
         migrations = find_skipped_migrations(view, prepared.services)
 
-    has_files = not (restored or keeps_release or _is_edit_of_checkout(view, prepared))
+    has_files = _find_spec_origin(view, prepared, restored, keeps_release=keeps_release) is SpecOrigin.FILES
     jobs = find_jobs_to_skip(view, prepared, vault, has_files=has_files, starts_stopped=not keeps_release)
     return migrations, {key: reason for key, reason in jobs.items() if key not in migrations}
+
+
+def _find_spec_origin(
+    view: StoreView, prepared: PreparedDeployment, restored: Revision | None, *, keeps_release: bool
+) -> SpecOrigin:
+    is_from_history = restored or keeps_release or _is_edit_of_checkout(view, prepared)
+    return SpecOrigin.HISTORY if is_from_history else SpecOrigin.FILES
 
 
 def _is_edit_of_checkout(view: StoreView, prepared: PreparedDeployment) -> bool:

@@ -75,7 +75,9 @@ def _describe_changes(revisions: list[Revision]) -> list[list[str] | None]:
 def _fields_json(revision: Revision, *, with_project: bool) -> RevisionJson:
     """Return the revision's JSON fields without copying its project, which can be large."""
     progress = {key: replace(each, error=omit_container_output(each.error)) for key, each in revision.progress.items()}
-    public = replace(revision, project={}, templates=b"", service_files=[], error="", progress=progress)
+    public = replace(
+        revision, project={}, templates=b"", service_files=[], published_names={}, error="", progress=progress
+    )
     fields = struct_json(public, RevisionJson)
     for file in revision.service_files:
         contents = fields.setdefault("ServiceContents", {}).setdefault(f"{file.section}.{file.key}", {})

@@ -2,9 +2,10 @@
 
 A service declares its compose name, its aliases and its hostname. The first rule that applies decides for each:
 
-1. A name that starts with `STACK_` is published. So are the generated names, which start with the stack's name too.
+1. A name that starts with `STACK_` is published. So is the generated `STACK-SERVICE-1`, unless a deploy user's equals another stack's.
 2. A name that the stored spec publishes stays published for as long as it is declared, whoever deploys.
-3. An admin publishes a name by deploying files that declare it, or by adding it with `service create`, `service update` or a rollback.
+3. An admin publishes a name by deploying files that declare it, or by adding it with `service create`, `service update` or the editor.
+   An admin's rollback publishes the names that its revision published (manager/stacks/deploys/published_names.py).
 4. Otherwise, a name that the stack has stays as it is, even if it moves to another of its services.
 5. A deploy user's new name is private. An automatic rollback adds no new names, because it restores a version that still runs.
 6. Versions before 0.8.0 published a deploy user's hostname. It stays published unless another stack has that name.
@@ -33,6 +34,7 @@ from manager.state.overlay_view import committed_view
 from manager.state.scoped_view import StackOwnership, is_shared_across_stacks
 from manager.state.tasks.specs import is_same_task_template
 from manager.store.base import StoreView
+from manager.store.indices import generated_name_prefix, numbered_name_key, numbered_name_keys
 
 _SERVICE_NAME_ACTION = re.compile(r"^\{\{ *\.(Service|Task)\.Name *\}\}")
 _TASK_PREFIX = re.compile(r"^(tasks|\d+)\.")
@@ -43,7 +45,7 @@ class SpecOrigin(Enum):
 
     FILES = auto()  # a deploy of compose files or of a commit
     REQUEST = auto()  # `service create` or `service update`
-    HISTORY = auto()  # a rollback, or a change of variables
+    HISTORY = auto()  # a rollback, a change of variables, or an edit of a revision
     DEPLOYED = auto()  # a version that already runs
 
 
@@ -97,9 +99,8 @@ class _NameRule:
             name for name in attachment.aliases if self._decide(network_id, name, PUBLISHED_SCOPE) == PUBLISHED_SCOPE
         ]
         if self._origin in (SpecOrigin.HISTORY, SpecOrigin.DEPLOYED):
-            stored = _read_scopes(self._old, network_id)
             restored = list_private_aliases(self._spec, attachment)
-            published += [name for name in restored if stored.get(name.lower()) == PUBLISHED_SCOPE]
+            published += [name for name in restored if self._decide(network_id, name, PRIVATE_SCOPE) == PUBLISHED_SCOPE]
 
         private = [name for name in (*attachment.stack_aliases, *attachment.aliases) if name not in published]
         if confined:
@@ -143,8 +144,8 @@ class _NameRule:
     def _is_own_name(self, name: str) -> bool:
         name = _SERVICE_NAME_ACTION.sub(lambda _: f"{self._spec.name}{{{{", name)
         stacks = (*self._identity.stacks, self._spec.labels.get(STACK_LABEL))
-        owner = self._owners.owner_of_name(name)
-        return bool(owner) and owner in stacks and self._owners.owner_of_name(name.lower()) in ("", *stacks)
+        owner = self._owners.owner_of_dns_name(name)
+        return bool(owner) and owner in stacks
 
     def _find_scope_in_stack(self, network_id: str, name: str) -> str:
         scopes = {_read_scopes(spec, network_id).get(name.lower()) for spec in self._stored_stack}
@@ -174,6 +175,25 @@ def list_private_aliases(spec: ServiceSpec, attachment: NetworkAttachmentConfig)
     if spec.confined and ONE_OFF_LABEL not in spec.labels:
         names.append(compose_service_key(spec.name, spec.labels))
     return [name for name in dict.fromkeys(names) if name != spec.name and name not in attachment.aliases]
+
+
+def list_published_names(spec: ServiceSpec, network_id: str) -> list[str]:
+    """Return in lowercase the declared names that an admitted spec publishes on a shared network."""
+    return [name for name, scope in _read_scopes(spec, network_id).items() if scope == PUBLISHED_SCOPE]
+
+
+def has_private_names(spec: ServiceSpec) -> bool:
+    """Return whether a deploy user has chosen names that no admin has published since."""
+    return (
+        spec.confined
+        or any(each.stack_aliases for each in spec.task_template.networks)
+        or has_private_hostname(spec.task_template)
+    )
+
+
+def has_private_hostname(template: TaskSpec) -> bool:
+    """Return whether admission has recorded that some network does not always publish the hostname."""
+    return any(each.hostname_scope in (PRIVATE_SCOPE, UNLESS_TAKEN_SCOPE) for each in template.networks)
 
 
 def list_new_private_names(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> Iterator[tuple[Network, list[str]]]:
@@ -221,14 +241,37 @@ def _is_taken(view: StoreView, service: Service, network: Network, hostname: str
         if stack_name_of(other) == stack or ONE_OFF_LABEL in other.spec.labels:
             continue
         scope = _read_scopes(other.spec, network.id).get(name)
-        is_older = (other.created_at, other.id) < (service.created_at, service.id)
-        if scope == PUBLISHED_SCOPE or (scope == UNLESS_TAKEN_SCOPE and is_older):
+        if scope == PUBLISHED_SCOPE or (scope == UNLESS_TAKEN_SCOPE and _is_older(other, service)):
             return True
     return False
 
 
+def are_generated_names_published(view: StoreView, service: Service, network_id: str) -> bool:
+    """Return whether other stacks resolve `STACK-SERVICE-1`, which stacks such as `shop` and `shop-eu` can both generate.
+
+    A deploy user's service yields to every other stack's name, except to the generated one of a deploy user's newer service.
+    """
+    if not service.spec.confined:
+        return True
+
+    prefix = generated_name_prefix(service.spec).lower()
+    for other in view.find(Service, "numbered_name", numbered_name_key(network_id, prefix)):
+        if stack_name_of(other) == stack_name_of(service):
+            continue
+        is_peer = other.spec.confined and generated_name_prefix(other.spec).lower() == prefix
+        if not is_peer or _is_older(other, service):
+            return False
+    return True
+
+
+def _is_older(first: Service, second: Service) -> bool:
+    return (first.created_at, first.id) < (second.created_at, second.id)
+
+
 def find_yielding_services(view: StoreView, changed: ServiceSpec) -> Iterator[Service]:
-    """Yield the services whose hostname may be taken or released when a service gets or loses the spec `changed`."""
+    """Yield the services whose names may be taken or released when a service gets or loses the spec `changed`."""
+    for key in numbered_name_keys(changed):
+        yield from (other for other in view.find(Service, "numbered_name", key) if other.spec.name != changed.name)
     yield from view.find(Service, "yields_to", changed.name.lower())
     for attachment in changed.task_template.networks:
         if _is_shared(view, attachment.target):

@@ -78,6 +78,7 @@ class NameSteps:
         self._log = log
         self._files = {stack: _File(stack) for stack in NAME_STACKS}
         self._inherited: set[Name] = set()
+        self._once_published: set[Name] = set()
         self._values = count(1)
 
     def do_name_edit(self, stack: str, setting: str, value: str) -> None:
@@ -121,19 +122,36 @@ class NameSteps:
             require(result.code == 0, "shared-network-deploy-succeeds", result.output)
 
     def do_name_rollback(self, stack: str, who: str, kind: str) -> None:
-        """Roll back the "stack" or the "service". An admin can restore a name that the stack no longer declares."""
+        """Roll back the "stack" or the "service". An admin can restore a name that the stack published earlier."""
         service = f"{stack}_{self._files[stack].read('key')}"
         arguments = ("rollback", "-d") if kind == "stack" else ("service", "rollback", "-d", service)
         with self._checked(stack, may_publish=who == "admin", may_restore=True) as before:
+            known = {*self._once_published}
             self._shoal(stack, who, *arguments)
 
-        private = before.declared - before.visible - self._inherited
-        published = private & self._observe().visible
+        after = self._observe()
+        private = (before.declared - before.visible) | (after.declared - known)
+        published = {name for name in (private - self._inherited) & after.visible if not name.has_stack_prefix}
         require(not {name for name in published if name.stack == stack}, "rollback-publishes-nothing", published)
 
     def do_name_apply(self, stack: str, who: str) -> None:
         with self._checked(stack, may_publish=False):
-            self._shoal(stack, who, "env", "set", "--apply", "-d", f"LEVEL={next(self._values)}")
+            result = self._shoal(stack, who, "env", "set", "--apply", f"LEVEL={next(self._values)}")
+            require("has no option" not in result.output, "variables-are-applied", result.output)
+
+    def do_name_store(self, stack: str, hostname: str) -> None:
+        """As the user, deploy a hostname from a variable, and store `hostname` in it for an admin to apply."""
+        file = self._files[stack]
+        text = _File(stack, file.settings | {"hostname": "${NAME:-OWN_host}"}).format()
+        self._ensure_networks()
+        self._shoal(stack, "user", *COMMANDS["up"], text=text)
+        self._shoal(stack, "user", "env", "set", f"NAME={hostname}")
+        before = self._observe()
+        result = self._shoal(stack, "admin", "env", "apply")
+        after = self._observe()
+
+        require(any(name.text == hostname for name in after.own), "variables-are-applied", result.output)
+        require(after.visible <= before.visible, "new-name-stays-in-its-stack", after.visible - before.visible)
 
     def do_name_update(self, stack: str, who: str, hostname: str) -> None:
         """Update the service directly. Unless `hostname` is "none", it gets that hostname."""
@@ -176,6 +194,7 @@ class NameSteps:
         self._target.wait(SETTLE_TIME)
 
         after = self._observe()
+        self._once_published |= after.visible | self._inherited
         if may_publish and not may_restore:
             self._inherited = {name for name in self._inherited if name.stack != stack}
         replaced = self._inherited - after.hostnames

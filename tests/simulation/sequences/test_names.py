@@ -29,6 +29,11 @@ SEQUENCES = {
     "private alias that equals a hostname of an earlier release": (
         f"{HOSTNAME}; name-upgrade trial; name-edit trial alias postgres; name-deploy trial user stack-deploy"
     ),
+    "admin's rollback to removed names of a user": (
+        f"{HOSTNAME}; name-edit trial alias queue; name-deploy trial user up; name-edit trial hostname none; "
+        "name-edit trial alias none; name-deploy trial user up; name-rollback trial admin stack"
+    ),
+    "admin applies a variable with a user's hostname": "name-store trial postgres",
     "hostname of a task": f"{PUBLISHED}; {HOSTNAME}; name-redeploy trial user admin stack-deploy",
     "hostname of an earlier release": (
         f"{HOSTNAME}; name-upgrade trial; name-redeploy trial user user up; {PUBLISHED}; name-down infra admin; "
