@@ -45,3 +45,33 @@ def test_commit_is_built_as_its_user_and_deployed_once_despite_a_power_cut_of_th
             site.sync()
         assert len(site.get()["Revisions"]) == 1
         assert site.page() == f"one {PASSWORD}"
+
+
+def test_commit_keeps_the_base_of_a_service_with_data_until_it_sets_pull() -> None:
+    base = "localhost:5000/base"
+    with lab(managers=1, workers=0) as hosts, git_server(hosts) as server:
+        site = FollowedSite(hosts, server, "shop", 8080)
+
+        def publish(release: str) -> None:
+            site.host.docker("build", "-q", "-t", base, "-", stdin=f"FROM busybox\nRUN echo -n {release} >/release")
+            site.host.docker("push", base)
+            site.host.docker("rmi", base)
+
+        def push(page: str, *, pull: bool = False) -> None:
+            dockerfile = f"FROM {base}\nRUN mkdir -p /www && echo -n {page} $(cat /release) >/www/index.html"
+            site.push(page, build={"dockerfile_inline": dockerfile, "pull": pull}, volumes=["/tmp:/data"])
+
+        publish("1")
+        push("one")
+        site.follow()
+        site.until_served("one 1")
+
+        publish("2")
+        push("two")
+        site.sync()
+        site.until_served("two 1")
+        assert "to upgrade, set `build.pull: true` for service web" in site.log()
+
+        push("three", pull=True)
+        site.sync()
+        site.until_served("three 2")
