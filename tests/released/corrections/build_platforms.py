@@ -1,5 +1,8 @@
 """Provides the scenarios in which the manager is an amd64 machine, and its worker reports arm64."""
 
+import sys
+
+from examples.lab.host import Host
 from tests.harness.lab import service_containers
 from tests.released.node import Node
 
@@ -37,7 +40,11 @@ def _deploy(node: Node, name: str, service: str) -> None:
     _, worker = node.lab.hosts
     worker.run("sh", "-c", 'for each in /etc/python3.*; do echo "$0" >$each/sitecustomize.py; done', _PRETEND_ARM64)
     worker.stop()
-    worker.start()
+    if worker.release is None:  # a preloaded interpreter would skip sitecustomize
+        Host.launch(worker, [sys.executable, "-m", "shoal", "daemon", *worker.lab.blueprint.flags])
+        worker.wait()
+    else:
+        worker.start()
     node.lab.cluster.until_ready()
     node.lab.cluster.until(
         lambda: "arm64" in node.lab.cluster.ask("node", "inspect", worker.name), "the worker reports arm64"
