@@ -117,6 +117,8 @@ class NameSteps:
             url = self._target.push(stack, {"compose.yaml": self._files[stack].format()})
             user = ("--user", stack) if who == "user" else ()
             result = self._shoal(stack, "admin", "stack", "follow", "--every=24h", *user, url)
+            if who == "admin":  # after a user's change, commits have the deploy role until then
+                self._shoal(stack, "admin", "stack", "sync", "--approve", stack)
             self._target.wait(SETTLE_TIME)
             self._shoal(stack, "admin", "stack", "follow", "--stop", stack)
             require(result.code == 0, "shared-network-deploy-succeeds", result.output)

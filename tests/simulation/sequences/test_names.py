@@ -34,6 +34,10 @@ SEQUENCES = {
         "name-edit trial alias none; name-deploy trial user up; name-rollback trial admin stack"
     ),
     "admin applies a variable with a user's hostname": "name-store trial postgres",
+    "admin's commit after a hostname of an earlier release": (
+        f"name-edit trial alias postgres; {HOSTNAME}; name-upgrade trial; name-edit trial hostname OWN_host; "
+        "name-commit trial admin; name-deploy trial user up"
+    ),
     "hostname of a task": f"{PUBLISHED}; {HOSTNAME}; name-redeploy trial user admin stack-deploy",
     "hostname of an earlier release": (
         f"{HOSTNAME}; name-upgrade trial; name-redeploy trial user user up; {PUBLISHED}; name-down infra admin; "
