@@ -243,6 +243,8 @@ class Revision(Spec, frozen=True, kw_only=True):
     `hostnames` lists the names that need ACME certificates, and `published_names` those that other stacks resolve, by shared network.
     Earlier releases did not record them.
 
+    `pruned_builds` lists the digests of its images that `shoal system prune --old-builds` has deleted.
+
     `progress` has a record for each service, by compose key, from which `status` and `error` follow (manager/state/stacks/progress.py). The
     status is "" for revisions from before 0.2.0.
     """
@@ -269,6 +271,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     service_sources: dict[str, RevisionSource | None] = {}
     service_files: list[ServiceFile] = []
     published_names: dict[str, list[str]] = {}
+    pruned_builds: list[str] = []
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):

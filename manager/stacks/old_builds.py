@@ -1,6 +1,7 @@
 """Finds the images that `shoal up` built for a development node's older revisions, which `shoal system prune --old-builds` deletes.
 
-The revisions stay in the history, and keep protecting their volumes. A rollback to one is rejected because its image is missing.
+The revisions stay in the history, and keep protecting their volumes. Each records which of its images were deleted, because a
+repository disappears with its last image, and then looks like one of another registry.
 """
 
 from __future__ import annotations
@@ -8,12 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from common.errors import NotFound
+from msgspec.structs import replace
+
+from common.development import OLD_BUILDS_COMMAND
+from common.errors import InvalidArgument, NotFound
 from common.model import RegistryManifest, RegistryTag, Revision, Stack
 from common.project_paths import is_files_repository
 from manager.stacks.revisions import default_rollback_revision
 from manager.state.references import find_references, is_tag_needed
-from manager.store.base import StoreView
+from manager.store.base import PutObject, StoreView
 from manager.store.resource_keys import UNPINNED_TAG_PREFIX, resource_key, revision_image_keys
 
 
@@ -34,10 +38,31 @@ def find_old_builds(view: StoreView) -> list[RegistryManifest]:
 
 def list_ended_revisions(stack: Stack, deleted: Sequence[RegistryManifest]) -> list[int]:
     """Return the numbers of the revisions to which no rollback is possible without the `deleted` images."""
-    deleted_keys = {_image_key(manifest) for manifest in deleted}
-    return [
-        revision.number for revision in stack.revisions if not deleted_keys.isdisjoint(revision_image_keys(revision))
-    ]
+    return [revision.number for revision in stack.revisions if _find_used_digests(revision, deleted)]
+
+
+def record_pruned_builds(view: StoreView, deleted: Sequence[RegistryManifest]) -> Iterator[PutObject]:
+    for stack in view.all(Stack):
+        revisions = [
+            replace(revision, pruned_builds=sorted({*revision.pruned_builds, *_find_used_digests(revision, deleted)}))
+            for revision in stack.revisions
+        ]
+        if revisions != stack.revisions:
+            yield PutObject(replace(stack, revisions=revisions))
+
+
+def check_builds_exist(view: StoreView, stack: Stack, revision: Revision) -> None:
+    """Raise InvalidArgument if one of the revision's images was pruned, and has not been built again."""
+    if not all(view.find(RegistryManifest, "digest", digest) for digest in revision.pruned_builds):
+        raise InvalidArgument(
+            f"an image of revision {revision.number} of stack {stack.spec.name} was deleted from the registry by "
+            f"`{OLD_BUILDS_COMMAND}`: check out that revision's source, and run `shoal up`"
+        )
+
+
+def _find_used_digests(revision: Revision, manifests: Sequence[RegistryManifest]) -> set[str]:
+    keys = set(revision_image_keys(revision))
+    return {manifest.digest for manifest in manifests if _image_key(manifest) in keys}
 
 
 def _list_kept_revisions(stack: Stack) -> Iterator[Revision]:

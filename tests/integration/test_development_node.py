@@ -174,6 +174,29 @@ def test_prune_of_old_builds_keeps_those_in_use_and_the_target_of_a_rollback(tmp
         until(lambda: fetch(shoald, "http://127.0.0.1:8080/release") == "old", "the deleted release is built again")
 
 
+def test_rollback_is_rejected_after_the_last_build_of_a_service_was_pruned(tmp_path: Path) -> None:
+    (tmp_path / "Dockerfile").write_text(DOCKERFILE)
+    compose_file = tmp_path / "compose.yaml"
+    pulled = "image: busybox, command: httpd -f, stop_signal: SIGKILL"
+    with daemon("--dev", *DEFAULT_REGISTRY) as shoald:
+
+        def deploy(settings: str) -> None:
+            compose_file.write_text(f"name: app\nservices: {{web: {{{settings}}}}}")
+            result = shoald.shoal("up", "-f", str(compose_file), "--wait")
+            assert result.returncode == 0, result.stderr
+
+        shoald.docker("load", "--input", str(busybox_archive()))
+        for settings in ("build: .", pulled, f"{pulled}, environment: [A=b]"):
+            deploy(settings)
+        assert "roll back to revision 1\n" in shoald.shoal("system", "prune", "--old-builds", "--force").stdout
+        assert "app-web" not in shoald.shoal("registry", "ls").stdout
+
+        containers = shoald.docker("ps", "--quiet")
+        assert "check out that revision's source" in shoald.shoal("rollback", "--detach", "--to", "1", "app").stderr
+        assert shoald.docker("ps", "--quiet") == containers
+        deploy("build: .")
+
+
 def test_server_rejects_a_prune_of_old_builds_before_it_deletes_anything() -> None:
     with daemon() as shoald:
         shoald.docker("network", "create", "unused")

@@ -12,7 +12,7 @@ from common.model import RegistryManifest, Stack
 from common.responses.registry import EndedRollbacksJson, OldBuildsJson
 from manager.api.base import Endpoints
 from manager.registry.garbage_collection import delete_manifests_and_blobs, measure_freed_bytes
-from manager.stacks.old_builds import find_old_builds, list_ended_revisions
+from manager.stacks.old_builds import find_old_builds, list_ended_revisions, record_pruned_builds
 from manager.store.base import Change, StoreView
 from manager.validation.node_policy import is_development_cluster
 
@@ -33,7 +33,7 @@ class OldBuildsApi(Endpoints):
 def _plan_removal(view: StoreView) -> tuple[Sequence[Change], OldBuildsJson]:
     """A server has no old builds: it must be able to roll back to every revision."""
     manifests = find_old_builds(view) if is_development_cluster(view) else []
-    changes = [*delete_manifests_and_blobs(view, *manifests)]
+    changes = [*delete_manifests_and_blobs(view, *manifests), *record_pruned_builds(view, manifests)]
     report: OldBuildsJson = {
         "Digests": sorted({manifest.digest for manifest in manifests}),
         "RegistrySize": measure_freed_bytes(view, changes),

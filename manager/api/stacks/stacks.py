@@ -70,6 +70,7 @@ from manager.stacks.gitops.gitops import (
 from manager.stacks.gitops.settings_update import FollowUpdate, check_settings_unchanged
 from manager.stacks.history.history import build_stack_history, deploys_json
 from manager.stacks.history.serving import describe_serving
+from manager.stacks.old_builds import check_builds_exist
 from manager.stacks.paths.project_paths import describe_deployed_paths
 from manager.stacks.plans.plan import DeployPlan, DeployRejected
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
@@ -262,6 +263,7 @@ class StacksApi(Endpoints):
 
         def plan_revision(view: StoreView, stack: Stack, number: int) -> PlannedDeploy:
             revision = get_stack_revision(stack, number)
+            check_builds_exist(view, stack, revision)
             variables = RollbackVariables(view, stack, revision, self._context.vault, author)
             prepared = prepare_deployment(name, variables.deployment)._replace(spared=untracked_services(view, stack))
             prepared = with_service_files(prepared, variables.files)

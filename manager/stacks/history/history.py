@@ -76,7 +76,14 @@ def _fields_json(revision: Revision, *, with_project: bool) -> RevisionJson:
     """Return the revision's JSON fields without copying its project, which can be large."""
     progress = {key: replace(each, error=omit_container_output(each.error)) for key, each in revision.progress.items()}
     public = replace(
-        revision, project={}, templates=b"", service_files=[], published_names={}, error="", progress=progress
+        revision,
+        project={},
+        templates=b"",
+        service_files=[],
+        published_names={},
+        pruned_builds=[],
+        error="",
+        progress=progress,
     )
     fields = struct_json(public, RevisionJson)
     for file in revision.service_files:
