@@ -87,6 +87,7 @@ CORRECTIONS = {
     "health-port": Correction("Health port in the firewall", "closed", "open", scenario=set_health_port),
     "laptop-router": Correction("Routing laptops", "routed", "dropped", True, scenario=route_through_laptop),
     "production-keys": Correction("Production's keys on a laptop", "problem", "working", is_development=True),
+    "container-ports": Correction("Ports of a laptop's containers", "missing", "listed", is_development=True),
     "host-process": Correction("Ports of host processes", "fails", "listens", scenario=restart_host_process),
     "ipv6-client": Correction("Relayed clients", "neighbor", "outside", scenario=connect_over_ipv6),
     "full-restore": Correction("Restores and the reserve", "filled", "stopped", scenario=restore_into_reserve),
