@@ -102,6 +102,11 @@ def test_upgrade_changes_no_port_of_ufw_until_a_command_does() -> None:
         until(lambda: "8404" not in host.run("ufw", "show", "added"), "the former health port is closed")
         wait_for_open_ports(lab, {2376})
 
+        host.shoal("web", "update", "--health-port", "8404")
+        wait_for_open_ports(lab, {2376, 8404})
+        host.run("sh", "-ec", "ufw allow from 192.0.2.1 to any port 8404")
+        wait_for_open_ports(lab, {2376})
+
 
 @pytest.mark.parametrize("name", ["firewalld", "nftables"])
 def test_upgrade_opens_no_port_until_a_command_does(name: str) -> None:

@@ -47,6 +47,12 @@ def is_restricted(port: str, rules: Iterable[AllowRule]) -> bool:
     return all(rule.is_limited for rule in matching) and any(rule.ports.is_specific for rule in matching)
 
 
+def has_allow_list(port: str, rules: Iterable[AllowRule]) -> bool:
+    """Return whether a rule allows the port for some sources, even if another one allows it for everyone."""
+    target = parse_port(port)
+    return any(rule.is_limited and rule.ports.is_specific and rule.ports.overlaps(target) for rule in rules)
+
+
 def describe_restricted_ports(ports: Iterable[str]) -> str:
     return (
         f"Your own rules restrict {', '.join(ports)} to some addresses, and Shoal does not widen them. "

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from common.host.firewall import config as config_store
-from common.host.firewall.allow_lists import AllowRule, is_restricted
+from common.host.firewall.allow_lists import AllowRule, has_allow_list, is_restricted
 from common.host.firewall.commands import FirewallError, query_if_available, run_command
 from common.host.firewall.config import WIREGUARD_INTERFACE, FirewallConfig, WithheldChanges, load_config, save_config
 from common.host.firewall.firewalld import (
@@ -244,10 +244,17 @@ def _with_restrictions(config: FirewallConfig, allow_rules: Iterable[AllowRule])
     if not config.enabled or (config.restricted_ports is None and not config.health_port):
         return config
     rules = set(allow_rules)
-    found = [port for port in config.inbound_ports if is_restricted(port, rules)]
+    found = [port for port in config.inbound_ports if _must_not_open(config, port, rules)]
     if config.restricted_ports is None:
         return replace(config, health_port="") if config.health_port in found else config
     return replace(config, restricted_ports=[*config.restricted_ports, *found])
+
+
+def _must_not_open(config: FirewallConfig, port: str, rules: set[AllowRule]) -> bool:
+    """Scripts set the health port first and admit the load balancer afterward, so Shoal withdraws its rule for that port."""
+    if port == config.health_port:
+        return has_allow_list(port, rules)
+    return is_restricted(port, rules)
 
 
 def _apply(config: FirewallConfig) -> list[str]:
