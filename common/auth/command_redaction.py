@@ -53,6 +53,12 @@ def may_show_command(body: bytes) -> bool:
     return _SHOWS_COMMAND.search(body) is not None
 
 
+def mask_exec_action(action: str) -> str:
+    """Mask the whole command in an event's action, for an object whose values are no longer known."""
+    match = _EXEC_ACTION.fullmatch(action)
+    return match[1] + MASK if match else action
+
+
 def list_environment_values(document: Any) -> Iterator[str]:
     """Yield the values of all environment variables in the JSON form of a spec or a compose project, including those of hooks."""
     if isinstance(document, list):

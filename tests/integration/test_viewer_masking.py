@@ -98,6 +98,10 @@ def _plant_values(node: NodeWithUsers) -> None:
     until(lambda: "post_start command" in json.dumps(node.host.call_api("/tasks")), "the hook has failed")
     node.shoal("env", "set", "COMMAND=marked-stored-command")
 
+    node.host.docker("run", "-d", "--name", "removed", "-e", "KEY=marked-removed", "busybox", "sleep", "1000")
+    node.host.docker("exec", "removed", "true", "marked-removed")
+    node.host.docker("rm", "-f", "removed")
+
     command = ("sh", "-c", "sleep 1000; : marked-standalone")
     health = ("--health-cmd", "true marked-stored-command", "--health-interval", "1s")
     node.host.docker("run", "-d", "--name", "standalone", "-e", "KEY=marked-standalone", *health, "busybox", *command)

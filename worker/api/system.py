@@ -44,7 +44,7 @@ class SystemEndpoints:
     membership: NodeMembership
 
     def __post_init__(self) -> None:
-        self._event_endpoints = EventEndpoints(self.events)
+        self._event_endpoints = EventEndpoints(self.events, self.containers)
 
     def routes(self) -> list[web.RouteDef]:
         return [

@@ -16,13 +16,15 @@ from common.api import http
 from common.api.filters import QueryFilters
 from common.api.timestamps import parse_timestamp_ns
 from common.auth import caller
-from common.auth.command_redaction import CommandRedactor, may_show_command
+from common.auth.command_redaction import CommandRedactor, mask_exec_action, may_show_command
 from common.auth.redaction import redact_labels
 from common.compose.names import STACK_LABEL
+from common.errors import NotFound
 from worker.api.access.private_values import VALUE_READER
 from worker.api.versions.negotiation import api_version_of_request
 from worker.api.versions.serving import adapt_response_to_api_version
 from worker.engine.container.container import TASK_LABEL
+from worker.engine.containers import ContainerManager
 from worker.host.events import EngineEvent, EventBus
 from worker.membership.manager_api import LocalManagerClient
 
@@ -36,8 +38,9 @@ _FILTERS = (*_OBJECT_TYPES, "event", "image", "label", "scope", "type")
 class EventEndpoints:
     """Streams events. `listeners` is the number of connected clients."""
 
-    def __init__(self, bus: EventBus) -> None:
+    def __init__(self, bus: EventBus, containers: ContainerManager) -> None:
         self._bus = bus
+        self._containers = containers
         self.listeners = 0
 
     def routes(self) -> list[web.RouteDef]:
@@ -50,12 +53,32 @@ class EventEndpoints:
         )
         past = until is not None and until <= time.time_ns()
         lines = self._past_events(filters, since or 0, until or 0) if past else self._live_events(filters, since, until)
+        if caller.current_caller().role == caller.VIEW:
+            lines = self._mask_removed_containers(lines)
         self.listeners += 1
         try:
             kind = _content_type(request)
             return await http.stream_response(request, _encode_events(request, lines, kind), kind)
         finally:
             self.listeners -= 1
+
+    async def _mask_removed_containers(
+        self, events: AsyncGenerator[EngineEvent, None]
+    ) -> AsyncGenerator[EngineEvent, None]:
+        """Mask their commands as a whole, because the values to search for may have been deleted with them."""
+        async with aclosing(events):
+            async for event in events:
+                if event.type == "container" and not self._has_container(event.actor.id):
+                    yield msgspec.structs.replace(event, action=mask_exec_action(event.action))
+                else:
+                    yield event
+
+    def _has_container(self, id: str) -> bool:
+        try:
+            self._containers.get(id)
+        except NotFound:
+            return False
+        return True
 
     async def _past_events(self, filters: QueryFilters, since: int, until: int) -> AsyncGenerator[EngineEvent, None]:
         for event in self._bus.recent():
