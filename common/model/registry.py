@@ -52,7 +52,7 @@ class ImageBuild(Spec, frozen=True, kw_only=True):
 class BaseImage(Spec, frozen=True, kw_only=True):
     """Records the image that a build used for the tag `name`. `digest` is "" if it did not come from a registry.
 
-    `is_current` means that the registry had it under that tag at the time.
+    `is_current` means that the registry had it under that tag at the time. `top_layer` is the digest of its last layer's blob.
     """
 
     name: str
@@ -60,6 +60,7 @@ class BaseImage(Spec, frozen=True, kw_only=True):
     digest: str = ""
     created_at: datetime = EPOCH
     is_current: bool = False
+    top_layer: str = ""
 
 
 class BuildBases(Spec, frozen=True, kw_only=True):

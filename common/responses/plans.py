@@ -44,11 +44,12 @@ class BaseImageJson(TypedDict):
     Digest: NotRequired[str]
     CreatedAt: NotRequired[Timestamp]
     IsCurrent: NotRequired[bool]
+    TopLayer: NotRequired[str]
 
 
 class ServiceBasesJson(TypedDict):
     HasData: bool
-    IsDeployed: bool
+    MayHaveRun: bool
     ReleasedAt: Timestamp
     Images: list[BaseImageJson]
 

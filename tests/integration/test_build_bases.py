@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from cli.api.urls import stack_api_path
 from tests.harness.base_images import MovingBase, read_base_label, serve_registry
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.registry import FakeRegistry
+from tests.harness.wait import until
 from worker.images.distribution.platforms import host_platform
 
 pytestmark = pytest.mark.skipif(host_platform().architecture != "amd64", reason="arm64 is the foreign platform")
@@ -67,9 +69,17 @@ class Site:
             self.base.write_context(self.directory, code)
         self.compose("up", "-d", *flags)
 
-    def deployed(self, service: str) -> str:
+    def image(self, service: str) -> str:
         spec = self.shoald.call_api(f"/services/{self.stack}_{service}")["Spec"]
-        return read_base_label(self.shoald, spec["TaskTemplate"]["ContainerSpec"]["Image"])
+        return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
+
+    def deployed(self, service: str) -> str:
+        return read_base_label(self.shoald, self.image(service))
+
+    def forget_bases(self, service: str) -> None:
+        """Make the deployed image look like one that 0.7.0 has built."""
+        path = stack_api_path(self.stack, "images")
+        self.shoald.call_api(path, "POST", body={"Images": []}, image=self.image(service), bases="1")
 
 
 @pytest.fixture
@@ -246,3 +256,104 @@ def test_service_with_data_stays_on_the_nodes_tag_without_a_cluster_registry(tmp
 
         assert (site.deployed("web"), site.deployed("db")) == ("amd64 2", "amd64 1")
         assert "service db has data, so it keeps its base image" in site.output
+
+
+def test_requested_pull_lasts_without_a_cluster_registry(tmp_path: Path) -> None:
+    with daemon() as shoald, serve_registry(shoald) as registry:
+        site = Site(shoald, MovingBase(registry), tmp_path)
+        site.declare(db={"volumes": ["data:/data"]})
+        site.up()
+        site.base.publish(2)
+        site.up("--build", "--pull", "always")
+        site.base.publish(3)
+
+        site.up(code="two")
+        assert site.deployed("db") == "amd64 2"
+
+        site.shoal("pull", site.base.name)
+        site.up(code="three")
+        assert site.deployed("db") == "amd64 3"
+
+
+def test_earlier_pull_does_not_take_a_service_with_data_back_after_down(site: Site, base: MovingBase) -> None:
+    site.shoal("pull", base.name)
+    site.declare(db={"volumes": ["data:/data"]})
+    base.publish(2)
+    site.up("--pull", "always")
+    site.compose("down")
+
+    site.up(code="two")
+
+    assert site.deployed("db") == "amd64 2"
+
+
+def test_data_that_outlived_the_record_of_its_build_stays_on_the_nodes_tag(site: Site, base: MovingBase) -> None:
+    site.declare(db={"volumes": ["data:/data"], "deploy": {"replicas": 1}})
+    site.shoald.shoal("compose", "-f", str(site.directory / "compose.yaml"), "up", "-d")  # its task fails
+    until(lambda: f"{site.stack}_data" in site.shoal("volume", "ls", "-q"), "the volume exists")
+    image = site.image("db")
+    site.compose("down")
+    site.shoal("registry", "rm", image)
+    site.declare(db={"volumes": ["data:/data"]})
+    base.publish(2)
+
+    site.up(code="two")
+
+    assert site.deployed("db") == "amd64 1"
+
+
+def test_new_service_with_data_starts_on_the_current_base(site: Site, base: MovingBase) -> None:
+    site.build()
+    base.publish(2)
+    site.declare(db={"volumes": ["data:/data"]})
+
+    site.up()
+
+    assert site.deployed("db") == "amd64 2"
+
+
+def test_lost_base_fails_with_a_command_for_only_that_service(site: Site, base: MovingBase) -> None:
+    site.declare(db={"volumes": ["data:/data"]})
+    site.up()
+    site.shoald.docker("rmi", "-f", base.name)
+    base.registry.manifests.clear()
+    base.publish(2)
+    base.write_context(site.directory, "two")
+
+    result = site.shoald.shoal("compose", "-f", str(site.directory / "compose.yaml"), "up", "-d")
+
+    assert result.returncode != 0
+    assert "run `shoal up --build --pull always --no-deps db`" in result.stderr
+    site.up("--build", "--pull", "always", "--no-deps", "db")
+    assert site.deployed("db") == "amd64 2"
+
+
+def test_change_from_an_unrecorded_base_gets_a_warning(site: Site, base: MovingBase) -> None:
+    site.declare(db={"volumes": ["data:/data"]})
+    site.up()
+    base.publish(2)
+
+    site.forget_bases("db")
+    site.up(code="two")
+    assert site.deployed("db") == "amd64 1"
+    assert "WARNING: service" not in site.output
+
+    site.forget_bases("db")
+    site.shoald.docker("rmi", "-f", base.name)
+    site.up(code="three")
+    assert "WARNING: service db gets another base image" in site.output
+
+
+@pytest.mark.parametrize("relation", ["shares", "extends"])
+def test_partial_deploy_gives_no_new_base_to_a_service_with_data(site: Site, base: MovingBase, relation: str) -> None:
+    shared = {"image": site.stack, "pull_policy": "build"}
+    child = {"dockerfile_inline": "FROM parent\nLABEL child=1", "additional_contexts": {"parent": "service:web"}}
+    db = shared if relation == "shares" else {"build": child}
+    site.declare(web={**shared}, db={**db, "volumes": ["data:/data"]})
+    site.up()
+    base.publish(2)
+
+    site.up("web", code="two")
+    site.up()
+
+    assert site.deployed("db") == "amd64 1"

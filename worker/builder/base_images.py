@@ -4,6 +4,7 @@ The first rule that applies to a name decides:
 
 1. With --pull, the build pulls it.
 2. A build for a service with data keeps the base that its `BasePolicy` names, unless the user has since set the node's tag.
+   If the policy has no record, it keeps the base of the node's last build of that image, or else the node's tag.
 3. The node's image is used if it is the user's, or if the build is a classic one, unless it was pulled for another platform.
 4. The build uses the image that the registry has. If the registry fails, it uses the node's newest copy, with a warning.
 
@@ -23,6 +24,7 @@ from common.compose.images import BaseMode
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.model import EPOCH
 from common.model.registry import BaseImage
+from common.reasons import ErrorCode
 from common.text.image_reference import ImageReference, parse_reference
 from worker.builder.base import BasePolicy, BuildClient, BuildConfinement, BuildRequest
 from worker.builder.confinement import foreign_image_error
@@ -110,12 +112,14 @@ class BaseImageResolver:
 
         digests = self._list_digests(choice.image, reference)
         is_current = choice.current_digest in digests
+        layers = choice.image.manifest.layers
         base = BaseImage(
             name=str(reference),
             image_id=choice.image.id,
             digest=choice.current_digest if is_current else min(digests, default=""),
             created_at=_read_creation_time(choice.image),
             is_current=is_current,
+            top_layer=layers[-1].digest if layers else "",
         )
         self.reporter.report_base(base, "" if is_current else choice.current_digest)
 
@@ -156,13 +160,13 @@ class BaseImageResolver:
         if reference.digest or self._policy.mode not in (BaseMode.KEEP, BaseMode.KEEP_LOCAL):
             return None
         if self._policy.mode == BaseMode.KEEP_LOCAL:
-            return local
+            return self._find_last_local_base(reference, local, platform) or local
         previous = self._policy.find_image(reference)
         if previous is None:
             return None
         if not previous.digest:
             return local
-        if local and (local.id == previous.image_id or self._is_set_since_release(reference, local)):
+        if local and (local.id == previous.image_id or self._is_set_since(reference, local, self._policy.released_at)):
             return local
 
         pinned = reference._replace(tag="", digest=previous.digest)
@@ -172,18 +176,31 @@ class BaseImageResolver:
         try:
             return (await self._pull(pinned, platform, step)).image
         except ShoalError as error:
-            error.message = (
-                f"cannot get {pinned.familiar_reference}, the base that this service with data keeps: {error.message}; "
-                f"try again later, or switch to the current {reference.familiar_reference} with `shoal up --pull always`"
-            )
-            raise
+            raise NotFound(
+                f"cannot get {pinned.familiar_reference}, the base that a service with data keeps: {error.message}",
+                code=ErrorCode.KEPT_BASE_UNAVAILABLE,
+            ) from None
 
-    def _is_set_since_release(self, reference: ImageReference, local: StoredImage) -> bool:
-        """Return whether the user has pulled, built or loaded the tag since the service got its image."""
+    def _find_last_local_base(
+        self, reference: ImageReference, local: StoredImage | None, platform: str
+    ) -> StoredImage | None:
+        """Return the copy that the node's last build of this image starts from. A pull by digest has not moved the tag to it."""
+        if self.confinement or not self.request.tags:
+            return None
+        last = self._find_local(self.request.tags[0], platform or str(platforms.host_platform()))
+        if last is None or (local and self._is_set_since(reference, local, last.record.tagged_at or EPOCH)):
+            return None
+
+        copies = (image for image in self._catalog if str(reference) in image.record.build_names)
+        bases = (image for image in copies if image.chains and image.chains[-1] in last.chains)
+        return max(bases, key=lambda image: (len(image.chains), _read_creation_time(image)), default=None)
+
+    def _is_set_since(self, reference: ImageReference, local: StoredImage, since: datetime) -> bool:
+        """Return whether the user has pulled, built or loaded the tag after that time."""
         if self._catalog.is_build_tag(reference):
             return False
         set_at = local.record.pulled_at if self._catalog.is_pulled_tag(reference) else local.record.tagged_at
-        return set_at is not None and set_at > self._policy.released_at
+        return set_at is not None and set_at > since
 
     async def _find_current_digest(self, reference: ImageReference, local: StoredImage | None) -> str:
         """Return "" for a user's tag, and if the registry fails."""

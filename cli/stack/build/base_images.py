@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProject
 from cli.escape import escape_control_chars
-from cli.stack.build.config import ServiceImageBuild
+from cli.stack.build.config import ServiceImageBuild, plan_builds
 from cli.stack.checkout.shared_images import find_image_building_services
 from cli.stack.deployed.deployed_images import Image, format_image
 from cli.stack.deployed.node import DeployTargetNode
@@ -30,8 +30,8 @@ class ProjectBases:
         self, node: DeployTargetNode, project: ComposeProject, builds: Mapping[str, ServiceImageBuild], plan: Plan
     ) -> None:
         self._node = node
-        self._project = project
-        self._builds = builds
+        self._project = project._replace(only=())  # an unselected service with data can depend on a selected build
+        self._builds = plan_builds(self._project) if project.only else builds
         self._facts: Mapping[str, ServiceBasesJson] = plan.get("Bases", {})  # none from older managers
         self._used: dict[str, dict[str, Any]] = {}  # by image ID, then by the base's name
 
@@ -48,7 +48,7 @@ class ProjectBases:
             mode = BaseMode.CURRENT
         elif facts["Images"]:
             mode = BaseMode.KEEP
-        elif any(each["IsDeployed"] for each in users) or not self._node.registry:
+        elif any(each["MayHaveRun"] for each in users) or not self._node.registry:
             mode = BaseMode.KEEP_LOCAL
         else:
             mode = BaseMode.CURRENT
@@ -66,20 +66,21 @@ class ProjectBases:
             path = stack_api_path(self._project.name, "images")
             self._node.client.post(path, {"Images": [*bases.values()]}, image=format_image(pushed), bases=True)
 
+    def suggest_upgrade(self, name: str) -> str:
+        """Return how to give this build its current bases, without upgrading the stack's other services with data."""
+        if self._project.is_followed:
+            return f"set `build.pull: true` for service {name} in one commit"
+        names = " ".join(dict.fromkeys([name, *self._find_dependents_with_data(name)]))
+        return f"run `shoal up --build --pull always --no-deps {names}`"
+
     def _describe_kept(self, name: str, base: Mapping[str, Any], newer_digest: str) -> str:
         with_data = self._find_dependents_with_data(name)
-        if self._project.is_followed:
-            advice = f"set `build.pull: true` for service {name} in one commit"
-        else:
-            names = " ".join(dict.fromkeys([name, *with_data]))
-            advice = f"run `shoal up --build --pull always --no-deps {names}`"
-
         keeper = name if name in with_data or not with_data else with_data[0]
         kept = _shorten(base.get("Digest") or base["ImageID"])
         tag = parse_reference(base["Name"]).familiar_reference
         return escape_control_chars(
             f"service {keeper} has data, so it keeps its base image {kept}, although {tag} is now "
-            f"{_shorten(newer_digest)}: to upgrade, {advice}"
+            f"{_shorten(newer_digest)}: to upgrade, {self.suggest_upgrade(name)}"
         )
 
     def _find_users(self, name: str) -> list[str]:

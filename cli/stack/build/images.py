@@ -185,7 +185,14 @@ class _ProjectBuilder:
             upload = ContextUpload(tree, tree_name, self.project.name, cache_image, display.show_upload, stages)
 
         build = build._replace(query=build.query | {"bases": self.bases.encode_policy(name)})
-        id = _build_image(self.node.client, build, image, display, upload)
+        try:
+            id = _build_image(self.node.client, build, image, display, upload)
+        except BuildError as error:
+            if error.code != ErrorCode.KEPT_BASE_UNAVAILABLE:
+                raise
+            advice = f"Try again later. To switch to the current base instead, {self.bases.suggest_upgrade(name)}"
+            raise CliError(f"{error.message}\n{advice}", EXIT_BUILD_FAILED) from None
+
         for message in self.bases.add_build(name, id, display.base_events):
             display.print_line(message)
         if upload and upload.was_used:

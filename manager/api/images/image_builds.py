@@ -122,8 +122,8 @@ def _get_manifest(view: StoreView, image: ImageReference) -> RegistryManifest:
 
 
 def _check_base(base: BaseImage) -> BaseImage:
-    if max(len(base.name), len(base.image_id), len(base.digest)) > MAX_BASE_NAME_LENGTH:
-        raise InvalidArgument(f"Name, ImageID and Digest must not exceed {MAX_BASE_NAME_LENGTH} characters")
+    if max(len(base.name), len(base.image_id), len(base.digest), len(base.top_layer)) > MAX_BASE_NAME_LENGTH:
+        raise InvalidArgument(f"Name, ImageID, Digest and TopLayer must not exceed {MAX_BASE_NAME_LENGTH} characters")
     if base.created_at.tzinfo is None:
         raise InvalidArgument(f"CreatedAt of base image {base.name!r} needs a time zone")
     name = parse_reference(base.name).name

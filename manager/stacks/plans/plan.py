@@ -45,10 +45,13 @@ class PlannedMove(Spec, frozen=True, kw_only=True):
 
 
 class ServiceBases(Spec, frozen=True, kw_only=True, omit_defaults=False):
-    """Describes a service to its next build. `images` are its last build's bases, and `released_at` is when it got its image."""
+    """Describes a service to its next build. `images` are its last build's bases.
+
+    `may_have_run` means that it is deployed, or that its data may exist. `released_at` is when it got its image, or that build ran.
+    """
 
     has_data: bool
-    is_deployed: bool
+    may_have_run: bool
     released_at: datetime
     images: list[BaseImage]
 

@@ -18,7 +18,7 @@ from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.plans.plan import ServiceBases
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.services.moved_tags import find_last_image_change
-from manager.state.volumes.data_images import has_service_data
+from manager.state.volumes.data_images import has_service_data, may_have_stored_data
 from manager.store.base import StoreView
 
 
@@ -41,8 +41,8 @@ def describe_service_bases(view: StoreView, prepared: PreparedDeployment) -> dic
 
         described[key] = ServiceBases(
             has_data=has_service_data(view, spec),
-            is_deployed=key in deployed,
-            released_at=released_at,
+            may_have_run=key in deployed or may_have_stored_data(view, spec),
+            released_at=max(released_at, record.at) if record else released_at,  # `down` deletes the revisions
             images=record.images if record else [],
         )
     return described
@@ -52,15 +52,46 @@ def warn_about_older_bases(view: StoreView, prepared: PreparedDeployment) -> Ite
     deployed = _find_deployed_specs(view, prepared.name)
     for key, spec in prepared.services.items():
         pin = prepared.deployment.images.get(key)
-        before = _find_build(view, prepared.name, _read_image(deployed[key])) if pin and key in deployed else None
-        if pin is None or before is None:
+        if pin is None or key not in deployed:
+            continue
+        new_image = _read_image(spec)._replace(digest=pin.digest)
+        after = _find_build(view, prepared.name, new_image)
+        if after is None:
             continue
 
-        after = _find_build(view, prepared.name, _read_image(spec)._replace(digest=pin.digest))
-        previous = {base.name: base for base in before.images}
-        for base in after.images if after else ():
-            if base.name in previous and _may_be_older(base, previous[base.name]):
-                yield _describe_older_base(key, base, previous[base.name])
+        old_image = _read_image(deployed[key])
+        before = _find_build(view, prepared.name, old_image)
+        if before and before.images:
+            yield from _compare_records(key, before, after)
+            continue
+        for base in _find_added_bases(view, old_image, new_image, after):
+            if not base.is_current or has_service_data(view, spec):
+                yield _describe_unrecorded_change(key, base)
+
+
+def _compare_records(key: str, before: BuildBases, after: BuildBases) -> Iterator[str]:
+    previous = {base.name: base for base in before.images}
+    for base in after.images:
+        if base.name in previous and _may_be_older(base, previous[base.name]):
+            yield _describe_older_base(key, base, previous[base.name])
+
+
+def _find_added_bases(view: StoreView, old: ImageReference, new: ImageReference, build: BuildBases) -> list[BaseImage]:
+    """Return the bases whose layers only the new image has. This needs no record of the old one, which 0.7.0 may have built."""
+    old_manifest = _find_manifest(view, old)
+    new_manifest = _find_manifest(view, new)
+    if old_manifest is None or new_manifest is None:
+        return []
+    added = set(new_manifest.blobs) - set(old_manifest.blobs)
+    return [base for base in build.images if base.top_layer in added]
+
+
+def _describe_unrecorded_change(key: str, base: BaseImage) -> str:
+    name = parse_reference(base.name).familiar_reference
+    return (
+        f"WARNING: service {key} gets another base image, {name} {_identify(base)}, which may be older or newer: "
+        "the base of its deployed image was not recorded. To choose one, pin it by digest in the Dockerfile"
+    )
 
 
 def _may_be_older(new: BaseImage, old: BaseImage) -> bool:
@@ -80,7 +111,10 @@ def _describe_older_base(key: str, new: BaseImage, old: BaseImage) -> str:
         return f"{warning}, which its registry now has"
     if not new.digest:
         return f"{warning}, which was built or loaded on the node: update it there, and deploy again"
-    return f"{warning}. To get the current one, run `shoal up --build --pull always --no-deps {key}`"
+    return (
+        f"{warning}. To get the current one, run `shoal up --build --pull always --no-deps {key}`. "
+        "If you have pulled that tag on the node, pull it again too"
+    )
 
 
 def _identify(base: BaseImage) -> str:
@@ -100,8 +134,12 @@ def _read_image(spec: ServiceSpec) -> ImageReference:
     return parse_reference(container.image).with_default_tag()
 
 
+def _find_manifest(view: StoreView, image: ImageReference) -> RegistryManifest | None:
+    return view.get(RegistryManifest, repository_object_id(image.path, image.digest))
+
+
 def _find_build(view: StoreView, stack: str, image: ImageReference) -> BuildBases | None:
-    manifest = view.get(RegistryManifest, repository_object_id(image.path, image.digest))
+    manifest = _find_manifest(view, image)
     records = [record for record in manifest.bases if record.stack == stack] if manifest else []
     return records[-1] if records else None
 

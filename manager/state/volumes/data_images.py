@@ -22,6 +22,14 @@ def has_service_data(view: StoreView, spec: ServiceSpec) -> bool:
     return bool(view.size(Node, "anonymous_volume", spec.name))
 
 
+def may_have_stored_data(view: StoreView, spec: ServiceSpec) -> bool:
+    """Return whether a volume that the service writes to exists. The managers cannot tell whether a host path is empty."""
+    if writable_host_paths(spec.task_template):
+        return True
+    names = (name for source in _written_volumes(spec) for name in volumes_for_mount_source(view, source))
+    return any(find_volume_placement(view, name) or view.size(Node, "volume", name) for name in names)
+
+
 def find_writer_images(view: StoreView, volume: str) -> list[str]:
     """Return the pinned official images and data stores that write to the volume."""
     writers = (service for service, mount in services_pinned_to_volume(view, volume) if not mount.read_only)

@@ -442,7 +442,7 @@ def _create_formatter(
 
 
 def _error_detail(error: ShoalError) -> dict[str, Any]:
-    if error.code == ErrorCode.WHOLE_CONTEXT_NEEDED:
+    if error.code in (ErrorCode.WHOLE_CONTEXT_NEEDED, ErrorCode.KEPT_BASE_UNAVAILABLE):
         return {"reason": error.code, "message": error.message}
     code = {"code": error.exit_code} if isinstance(error, BuildFailed) else {}
     return {**code, "message": error.message}
