@@ -135,7 +135,8 @@ async def replica_findings(manager: Api, hours: float) -> list[str]:
     """Return the doctor's replica findings as of `hours` after the snapshot was taken."""
     view = manager.store.view()
     later = cast(
-        StoreView, SimpleNamespace(all=view.all, count=view.count, get=view.get, find=view.find, now=NOW + timedelta(hours=hours))
+        StoreView,
+        SimpleNamespace(all=view.all, count=view.count, get=view.get, find=view.find, now=NOW + timedelta(hours=hours)),
     )
     return [finding.text for placement in later.all(VolumePlacement) for finding in volume_findings(later, placement)]
 
