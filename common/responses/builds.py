@@ -72,11 +72,12 @@ class NodePlatformJson(TypedDict):
 
 
 class ServicePlatformJson(TypedDict):
-    """Describes a deployed service. A platform is "" if it is unknown."""
+    """Describes a service that is deployed or mounts volumes. A platform is "" if it is unknown."""
 
     Platform: str
     ImagePlatform: str  # of the last deploy's image, which may have been rolled back
     DeclaredPlatform: str  # the key `platform` in the last deploy
+    VolumePlatform: str  # of the node that has its volumes
     Holders: list[str]  # the IDs of the nodes that run its tasks or have its data
     VolumeNodes: int  # the number of nodes that its most replicated volume is on
 

@@ -7,6 +7,7 @@ rule that matches applies:
 2. The service's `platform` decides if an eligible node has it, and the service is new or the key has changed.
 3. A deployed service keeps its platform while a node of that platform is eligible, is paused, or holds the service. A node holds
    it while it still runs a task during a drain, has a host path that a task needs, or has its volume and is not drained.
+   A service without a known platform, as after `down`, counts as deployed on the platform of the node that has its volumes.
 4. If no node is eligible, no platform is better than the deployed one, or else the manager's.
 5. Otherwise the platform is an eligible node's: preferably the service's `platform`, then one of several `build.platforms`, then the
    manager's, then that of the most nodes.

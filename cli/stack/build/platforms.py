@@ -23,6 +23,7 @@ _NOT_DEPLOYED: ServicePlatformJson = {
     "Platform": "",
     "ImagePlatform": "",
     "DeclaredPlatform": "",
+    "VolumePlatform": "",
     "Holders": [],
     "VolumeNodes": 0,
 }
@@ -147,7 +148,7 @@ class BuildPlatforms:
             eligible=eligible,
             listed=[*map(normalize_platform, self._builds[name].platforms)],
             declared=normalize_platform(str(self._services[name].get("platform") or "")),
-            deployed=deployed["Platform"],
+            deployed=deployed["Platform"] or deployed["VolumePlatform"],
             deployed_declaration="" if is_rolled_back else normalize_platform(deployed["DeclaredPlatform"]),
             holding=holding,
         )

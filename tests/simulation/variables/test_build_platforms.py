@@ -5,12 +5,14 @@ import json
 import pytest
 
 from cli.stack.deployed.node import DeployTargetNode
+from common.auth.caller import DEPLOY, Caller
 from common.model import Task, VolumePlacement
 from common.protocol.checkup import STOP_IMPACT_PATH
 from tests.simulation.sequences.world import NODES
 from tests.simulation.variables.checkout import Checkout
 
 CHANGE = "Architecture  amd64 → arm64"
+CI_USER = Caller("ci", DEPLOY, ("shop",))
 DATA = "volumes: ['data:/data']"
 
 
@@ -185,3 +187,64 @@ def test_unsupported_build_keys_warn_and_several_platforms_cannot_be_pushed(lapt
 
     for command in ("compose push", "compose build --push"):
         assert "multi-platform builds are not supported" in laptop.shoal(command, 15)
+
+
+@pytest.mark.parametrize("name", ["web", "renamed"])
+def test_kept_volume_selects_the_platform_after_down(laptop: Checkout, name: str) -> None:
+    write(laptop, DATA)
+    laptop.shoal("up --wait")
+    laptop.cluster.wait(60)
+    laptop.shoal("down")
+    join_arm_manager(laptop)
+    laptop.cluster.wait(60)
+
+    compose = laptop.directory / "compose.yaml"
+    compose.write_text(compose.read_text().replace("web:", f"{name}:"))
+    assert "platform" not in laptop.shoal("up --wait")
+
+    [volume] = laptop.cluster.world.view.all(VolumePlacement)
+    assert architecture(laptop, name) == "amd64"
+    assert volume.replicas
+
+
+def test_declared_platform_warns_about_the_replicas_of_a_kept_volume(laptop: Checkout) -> None:
+    write(laptop, DATA)
+    laptop.shoal("up --wait")
+    laptop.cluster.wait(60)
+    laptop.shoal("down")
+    join_arm_manager(laptop)
+
+    write(laptop, f"{DATA}, platform: linux/arm64")
+    assert "loses replicas" in laptop.shoal("plan", 2)
+
+
+def test_deleted_volume_does_not_select_the_platform(laptop: Checkout) -> None:
+    write(laptop, DATA)
+    laptop.shoal("up --wait")
+    laptop.shoal("down --volumes")
+    join_arm_manager(laptop)
+    laptop.cluster.wait(60)
+
+    laptop.shoal("up --wait")
+    assert architecture(laptop) == "arm64"
+
+
+@pytest.mark.parametrize("event", ["outage", "down"])
+def test_volume_keeps_the_platform_for_a_deploy_user(laptop: Checkout, event: str) -> None:
+    def run_as_user(command: str) -> str:
+        return laptop.cluster.run_command(laptop.directory, command.split(), None, CI_USER).output
+
+    write(laptop, DATA)
+    run_as_user("up --wait")
+    laptop.cluster.wait(60)
+    join_arm_manager(laptop)
+    if event == "outage":
+        set_amd_nodes(laptop, 400, state="down")
+    else:
+        laptop.shoal("down")
+
+    write(laptop, DATA, code=2)
+    output = run_as_user("up -d")
+    assert "pushed" in output
+    assert "platform changes" not in output
+    assert architecture(laptop) == "amd64"
