@@ -34,6 +34,7 @@ from manager.api.access.tickets import AuthTicketsApi
 from manager.api.routes import peer_routes, routes
 from manager.api.server import add_daemon_token, create_local_app, create_peer_app, serve, serve_peers
 from manager.api.stacks.followed_name import FollowedNameApi
+from manager.commit_builds import CommitBuilds
 from manager.context import Context
 from manager.controllers.all import all_controllers
 from manager.controllers.certificates.endpoints import WebSettingsApi
@@ -173,7 +174,9 @@ async def _serve(
             store, backend.group, dispatcher, driver, histograms, backend.raft_stats, backend.transport_stats
         )
         backup = ClusterBackupEndpoints(store, vault, settings, identity.node_id)
-        outages = await stack.enter_async_context(_open_outage_notifier(context, tls, settings.root))
+        client = await stack.enter_async_context(ManagerClient(lambda: tls.client if tls else None))
+        query_outages = partial(query_outage_reports, context, client)
+        outages = OutageNotifier(context, send_notification, query_outages, settings.root / "outage-alerts.json")
         group = await stack.enter_async_context(asyncio.TaskGroup())
         group.create_task(run_periodic_gc(), name="gc")
         group.create_task(_record_store(settings.root, location, store, identity), name="store record")
@@ -183,7 +186,8 @@ async def _serve(
         group.create_task(dispatcher.run(), name="dispatcher")
         group.create_task(driver.run(), name="driver")
         daemon, capture = LocalDaemonClient(settings.socket), partial(capture_backup, store, vault)
-        controllers = partial(all_controllers, context, daemon, capture, settings.replace_managers_after)
+        builds = CommitBuilds(context, daemon, client)
+        controllers = partial(all_controllers, context, daemon, builds, capture, settings.replace_managers_after)
         group.create_task(run_controllers(store, controllers, histograms.observe_sync), name="controllers")
         group.create_task(publish_overdue_duties(store, identity.node_id, duty_ledger()), name="overdue duties")
         group.create_task(run_with_restarts("outage alerts", outages.run), name="outage alerts")
@@ -194,7 +198,7 @@ async def _serve(
                 _detect_missed_migration(settings.root, location, store, backend.group, identity, tls),
                 name="store location",
             )
-            tls_routes = tls_port_routes(backend, context, migration, metrics, tickets, outages)
+            tls_routes = tls_port_routes(backend, context, migration, metrics, tickets, outages, builds)
             peer_app = create_peer_app(tls_routes, context, identity.cluster_id)
             add_daemon_token(peer_app, start.daemon_token)
             peer_app.on_shutdown.append(dispatcher.close_all_sessions)
@@ -232,9 +236,10 @@ def tls_port_routes(
     metrics: MetricsEndpoint,
     tickets: AuthTicketsApi,
     outages: OutageNotifier,
+    builds: CommitBuilds,
 ) -> list[web.RouteDef]:
     """Return the routes of the TLS port, except for certificate issuance. The port's middleware controls access to them."""
-    shared = chain.from_iterable(api.routes() for api in (context.dispatcher, metrics, tickets, outages))
+    shared = chain.from_iterable(api.routes() for api in (context.dispatcher, metrics, tickets, outages, builds))
     return [*backend.routes, *peer_routes(context), *migration.peer_routes(), *shared]
 
 
@@ -300,15 +305,6 @@ async def _connect_to_managers(
     managers = RemoteManagersClient(leader, addresses, lambda: tls.client)
     async with managers.open():
         yield managers
-
-
-@asynccontextmanager
-async def _open_outage_notifier(
-    context: Context, tls: NodeTlsContexts | None, root: Path
-) -> AsyncIterator[OutageNotifier]:
-    async with ManagerClient(lambda: tls.client if tls else None) as client:
-        query_managers = partial(query_outage_reports, context, client)
-        yield OutageNotifier(context, send_notification, query_managers, root / "outage-alerts.json")
 
 
 async def _detect_missed_migration(

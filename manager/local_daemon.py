@@ -39,6 +39,11 @@ STARTUP_TIMEOUT = 30.0  # seconds to wait for the daemon to start listening
 RETRY_DELAY = 1.0
 
 
+def deploy_commit_timeout(request: DeployCommitRequest) -> float:
+    """Return the seconds to wait for the daemon, which enforces the build's own timeout."""
+    return request.repository.follow.timeout / SECOND + POLL_TIMEOUT
+
+
 class LocalDaemonClient:
     """Calls the daemon at `socket`. Re-raises the daemon's errors, and raises Unavailable if it does not respond."""
 
@@ -51,10 +56,20 @@ class LocalDaemonClient:
 
     async def deploy_commit(self, request: DeployCommitRequest, report: Callable[[BuildEvent], None]) -> None:
         """Run one attempt of a followed stack's build. Cancellation stops it."""
-        timeout = request.repository.follow.timeout / SECOND + POLL_TIMEOUT  # the daemon enforces the build's own
+
+        async def receive(event: BuildEvent) -> None:
+            report(event)
+
+        await self.stream_commit_deploy(request, receive)
+
+    async def stream_commit_deploy(
+        self, request: DeployCommitRequest, send: Callable[[BuildEvent], Awaitable[None]]
+    ) -> None:
+        """Act like `deploy_commit`, for a receiver that can be slower than the build."""
+        timeout = deploy_commit_timeout(request)
         async with self._open(REPOSITORY_DEPLOY_PATH, msgspec.json.encode(request), timeout) as response:
             async for line in response.content:
-                report(msgspec.json.decode(line, type=BuildEvent))
+                await send(msgspec.json.decode(line, type=BuildEvent))
 
     async def log_in(self, header: str) -> str:
         """Verify X-Registry-Auth credentials with their registry. Return the identity token that it issues, or "". Raises Unauthorized."""

@@ -29,6 +29,14 @@ class CliError(Exception):
         self.exit_code = exit_code
 
 
+class ForeignPlatformError(CliError):
+    """Reports that the manager cannot run the steps of a build for `platform`."""
+
+    def __init__(self, message: str, exit_code: int, platform: str) -> None:
+        super().__init__(message, exit_code)
+        self.platform = platform
+
+
 class StackNotDeployed(CliError):
     def __init__(self, stack: str) -> None:
         super().__init__(f"stack {stack} is not deployed: run `shoal up` to deploy it")

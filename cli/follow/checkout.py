@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TextIO
 
 from cli.api.client import DaemonClient
-from cli.api.errors import CliError
+from cli.api.errors import CliError, ForeignPlatformError
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.credentials import CredentialStore
@@ -43,6 +43,8 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
     except DeployStopped as stop:
         advice = f"Nothing was changed. If this is intended, run `shoal stack sync --yes {job['stack']}`."
         events.send_error("\n".join([*stop.reasons, advice]), is_blocked=True)
+    except ForeignPlatformError as error:
+        events.send_error(error.message, needed_platform=error.platform)
     except CliError as error:
         events.send_error(error.message)
 

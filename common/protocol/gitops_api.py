@@ -10,7 +10,7 @@ from common.model.base import Spec
 from common.model.stack import RevisionSource
 
 REPOSITORY_PATH = "/shoal/v1/repository"
-REPOSITORY_DEPLOY_PATH = "/shoal/v1/repository/deploy"
+REPOSITORY_DEPLOY_PATH = "/shoal/v1/repository/deploy"  # also on the managers' port, for the leader
 
 CHANGED_HOST_KEY_ADVICE = (
     "if this is expected, run `shoal stack follow --stop STACK`, and follow the repository again "
@@ -78,4 +78,5 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     missing_env_file: str = ""
     error: str = ""
     error_field: str = ""  # the setting that caused `error`
+    needed_platform: str = ""  # `error` is that this manager cannot run a step for that platform
     is_blocked: bool = False  # `error` is that of a check which `stack sync --yes` overrides

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from manager.commit_builds import CommitBuilds
 from manager.context import Context
 from manager.controllers.autoscale.autoscaler import Autoscaler
 from manager.controllers.certificates.controller import (
@@ -31,7 +32,11 @@ from manager.state.backups.rehearsal import is_rehearsal
 
 
 def all_controllers(
-    context: Context, daemon: LocalDaemonClient, capture: CaptureBackup, replace_managers_after: float
+    context: Context,
+    daemon: LocalDaemonClient,
+    builds: CommitBuilds,
+    capture: CaptureBackup,
+    replace_managers_after: float,
 ) -> list[Controller]:
     essential: list[Controller] = [
         ManagerMembershipController(context.store, context.group, replace_managers_after),
@@ -48,7 +53,7 @@ def all_controllers(
     return [
         *essential,
         GitOpsController(context.store, context.vault, daemon.poll_repository),
-        StackBuildController(context.store, context.vault, daemon.deploy_commit),
+        StackBuildController(context.store, context.vault, builds.deploy_commit),
         ClusterBackupController(context.store, context.vault, capture, daemon.save_cluster_backup),
         AlertRecorder(context),
         AlertNotifier(context, send_notification),

@@ -1,4 +1,4 @@
-"""Runs the queued builds of followed stacks on the leader's node, one at a time, and records their logs and failures.
+"""Runs the queued builds of followed stacks, one at a time, and records their logs and failures.
 
 The build deploys through the API, like any client. manager/stacks/gitops/builds.py defines the states.
 """

@@ -16,6 +16,7 @@ from common.settings import DaemonSettings
 from manager.api.access.tickets import AuthTicketsApi
 from manager.api.server import create_peer_app
 from manager.auth.ca.authorizer import NODE_PATHS, PUBLIC_PATHS
+from manager.commit_builds import CommitBuilds
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.notifications.outage import OutageNotifier
 from manager.daemon import tls_port_routes
@@ -47,9 +48,9 @@ def stubbed_manager_app(server: Manager, directory: Path) -> web.Application:
     )
     tickets = AuthTicketsApi(NoRemoteManagers(server.store))
     outages = OutageNotifier(context, AsyncMock(), AsyncMock(), settings.root / "outage")
-    routes = tls_port_routes(
-        backend, context, StoreMigrationEndpoints(server.store, settings, MANAGER_ID), metrics, tickets, outages
-    )
+    migration = StoreMigrationEndpoints(server.store, settings, MANAGER_ID)
+    builds = CommitBuilds(context, AsyncMock(), AsyncMock())
+    routes = tls_port_routes(backend, context, migration, metrics, tickets, outages, builds)
     return stub_handlers(create_peer_app(routes, context, CLUSTER))
 
 

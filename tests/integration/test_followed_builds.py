@@ -3,6 +3,7 @@
 import pytest
 
 from examples.lab.layout import LabError
+from tests.harness.arm_host import pretend_arm64
 from tests.harness.followed_site import FollowedSite
 from tests.harness.git_server import git_server
 from tests.harness.lab import lab
@@ -75,3 +76,29 @@ def test_commit_keeps_the_base_of_a_service_with_data_until_it_sets_pull() -> No
         push("three", pull=True)
         site.sync()
         site.until_served("three 2")
+
+
+def test_commit_continues_on_a_manager_of_the_platform_that_its_steps_need() -> None:
+    with lab(managers=2, workers=0) as hosts, git_server(hosts) as server:
+        amd, arm = hosts.managers
+        pretend_arm64(hosts, arm)
+        site = FollowedSite(hosts, server, "shop", 8080)
+        leader = hosts.cluster.leader()
+        other, platform = (arm, "arm64") if leader is amd else (amd, "amd64")
+
+        def push(page: str) -> None:
+            step = f'[ $BUILDARCH = $TARGETARCH ] || ! echo "exec format error" && mkdir /www && echo -n {page} >/www/index.html'
+            lines = ["FROM scratch", "COPY --from=tools / /", "ARG BUILDARCH TARGETARCH", f"RUN {step}"]
+            dockerfile = "\n".join(["FROM --platform=linux/amd64 busybox AS tools", *lines]).replace("$", "$$")
+            site.push(page, build={"dockerfile_inline": dockerfile}, platform=f"linux/{platform}")
+
+        push("one")
+        site.follow()
+        site.sync()
+        site.until_served("one")
+        assert f"A step needs linux/{platform}, so the build continues on {other.name}" in site.log()
+        assert "ERROR: " not in site.log().partition("continues on")[2]
+
+        push("two")
+        site.sync()
+        site.until_served("two")

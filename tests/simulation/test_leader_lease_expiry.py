@@ -107,7 +107,7 @@ def leader_components(
     replica.index = 1  # a snapshot is due
     return {
         "controllers/runner.py": partial(
-            run_controllers, store, partial(all_controllers, context, client, client, 30.0)
+            run_controllers, store, partial(all_controllers, context, client, client, client, 30.0)
         ),
         "dispatcher/heartbeat_acks.py": HeartbeatAcks(store, loop.time).run,
         "dispatcher/liveness.py": context.dispatcher.run,

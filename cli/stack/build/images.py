@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from cli.api.client import MAX_PREFETCHED, DaemonClient
-from cli.api.errors import ApiError, BuildError, CliError, ConnectError
+from cli.api.errors import ApiError, BuildError, CliError, ConnectError, ForeignPlatformError
 from cli.api.urls import image_api_path as image_path
 from cli.build.directory import DockerfileNotFound
 from cli.build.request import ContextUpload, stream_build
@@ -83,7 +83,8 @@ def build_project_images(
             results[name] = builder.build_and_publish(name, platforms.apply(name))
         except _ForeignProgramError as error:
             if platform := platforms.find_foreign_platform(name):
-                raise CliError(f"{error.message}\n{suggest_other_manager(node, platform)}", EXIT_BUILD_FAILED) from None
+                message = f"{error.message}\n{suggest_other_manager(node, platform)}"
+                raise ForeignPlatformError(message, EXIT_BUILD_FAILED, platform) from None
             raise
     lines.finish()
     return results

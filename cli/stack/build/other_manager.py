@@ -18,8 +18,8 @@ def suggest_other_manager(node: DeployTargetNode, platform: str) -> str:
     """Raises CliError if the nodes cannot be listed."""
     cause = f"This manager cannot run the build's steps for {platform}, and nothing was deployed."
     arguments = list_command_arguments()
-    if not arguments:  # a followed commit, which the leader builds
-        return f"{cause} The leader builds commits, so {_EMULATION}"
+    if not arguments:  # a followed commit, for which the leader tries the other managers
+        return f"{cause} Make a manager of that platform available, or {_EMULATION}. Then run `shoal stack sync STACK`"
 
     nodes = node.client.get("/nodes")
     suitable = [each for each in nodes if each["Status"]["State"] == "ready" and _read_platform(each) == platform]

@@ -1,20 +1,9 @@
 """Provides the scenarios in which the manager is an amd64 machine, and its worker reports arm64."""
 
-import sys
-
-from examples.lab.host import Host
+from tests.harness.arm_host import pretend_arm64
 from tests.harness.lab import service_containers
 from tests.released.node import Node
 
-# The host's /etc is private. Its seccomp filter must stay that of the real processor.
-_PRETEND_ARM64 = """
-import os, platform, sys
-real = os.uname()
-def machine():
-    return real.machine if "seccomp" in sys._getframe(1).f_code.co_filename else "aarch64"
-platform.machine = machine
-os.uname = lambda: os.uname_result((*real[:4], "aarch64"))
-"""
 _WRITE_DOCKERFILE = (
     "cp $(command -v busybox) .; "
     """printf '%s\\n' 'FROM scratch' 'COPY busybox /' 'CMD ["/busybox", "sleep", "600"]' >Dockerfile"""
@@ -38,17 +27,7 @@ def deploy_after_drain(node: Node, name: str) -> str:
 
 def _deploy(node: Node, name: str, service: str) -> None:
     _, worker = node.lab.hosts
-    worker.run("sh", "-c", 'for each in /etc/python3.*; do echo "$0" >$each/sitecustomize.py; done', _PRETEND_ARM64)
-    worker.stop()
-    if worker.release is None:  # a preloaded interpreter would skip sitecustomize
-        Host.launch(worker, [sys.executable, "-m", "shoal", "daemon", *worker.lab.blueprint.flags])
-        worker.wait()
-    else:
-        worker.start()
-    node.lab.cluster.until_ready()
-    node.lab.cluster.until(
-        lambda: "arm64" in node.lab.cluster.ask("node", "inspect", worker.name), "the worker reports arm64"
-    )
+    pretend_arm64(node.lab, worker, runs_checkout=worker.release is None)
     node.run_shell(
         name,
         f'{_WRITE_DOCKERFILE}; echo "services: {{web: {service}}}" >compose.yaml; shoal up --wait --wait-timeout 60',

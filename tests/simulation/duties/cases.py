@@ -243,7 +243,7 @@ async def schedule_jobs(setup: Setup) -> None:
 def create_controllers() -> list[Controller]:
     context = Mock()
     context.store.view.return_value = MagicMock()
-    return all_controllers(context, Mock(), Mock(), 0.0)
+    return all_controllers(context, Mock(), Mock(), Mock(), 0.0)
 
 
 def list_controller_duties() -> dict[str, Duty | None]:

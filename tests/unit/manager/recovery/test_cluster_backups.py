@@ -170,7 +170,7 @@ async def test_failed_backup_is_reported_until_a_retry_succeeds(server: Manager)
 async def test_rehearsal_runs_no_controller_with_effects_outside_the_cluster(server: Manager) -> None:
     await server.put(replace(server.cluster, is_rehearsal=True))
     context = dataclasses.replace(server.context, dispatcher=Mock())
-    names = {type(controller).__name__ for controller in all_controllers(context, Mock(), Mock(), 60)}
+    names = {type(controller).__name__ for controller in all_controllers(context, Mock(), Mock(), Mock(), 60)}
     assert names == {
         "ManagerMembershipController",
         "RegistryCredentialRefresher",
