@@ -1,5 +1,6 @@
 """Tests the pull-through cache, which fetches upstream images once and keeps serving them when the upstream is unreachable."""
 
+import json
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from datetime import timedelta
@@ -198,3 +199,32 @@ async def test_pull_by_digest_records_the_use_of_manifest_and_layers(
         return sum(blob.idle_since > used.updated_at for blob in group.store.view().all(RegistryBlob))
 
     await eventually(lambda: count_used_blobs() == len(LAYERS))
+
+
+async def test_eviction_on_any_node_keeps_a_users_copy_of_a_cached_image(
+    group: RegistryGroup, clients: dict[str, RegistryClient], upstream: Upstream, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cache_evictor, "MIN_USEFUL_SIZE", 1)
+    monkeypatch.setattr(replicator, "WITHDRAWN_GRACE_PERIOD", -1.0)
+    monkeypatch.setattr(cache_eviction, "PULL_PROTECTION", timedelta(0))
+    upstream.image("2", (LAYERS[0], b"own" * 1000))
+    for reference in ("1", "2"):
+        await pull_and_verify(clients["a"], upstream, reference)
+    [_, unshared] = upstream.layers("2")
+    await eventually(lambda: all(len(group.holders(each)) == 2 for each in (*upstream.layers("1"), unshared)))
+
+    kind, data = upstream.manifests["1"]
+    user = clients["b"].for_repository("mine")
+    config = json.loads(data)["config"]["digest"]
+    await clients["b"].request("GET", f"blobs/{config}")
+    await eventually(lambda: group.holders(config))
+    for digest in (config, *upstream.layers("1")):
+        assert (await user.request("POST", f"blobs/uploads/?mount={digest}&from=hub/team/app")).status == 201
+    assert (await user.request("PUT", "manifests/1", data, {"Content-Type": kind})).status == 201
+
+    for node in group.nodes.values():
+        await node.registry.cache_evictor.evict(1 << 30)
+
+    await eventually(lambda: not any(unshared in node.components.blobs for node in group.nodes.values()))
+    assert all(len(group.holders(digest)) == 2 for digest in upstream.layers("1"))
+    await pull_and_verify(clients["c"].for_repository("mine"), upstream)
