@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+from common.aio.timeouts import sleep_aligned
 from common.errors import NotFound
 from common.project_paths import DATA_PATH, PATH_KIND_LABEL
 from worker.volumes.local import LocalVolumeStore
@@ -16,7 +17,7 @@ from worker.volumes.project_usage import ImageMatch, compare_with_image, read_tr
 
 T = TypeVar("T")
 
-POLL_INTERVAL = 5.0  # seconds
+POLL_INTERVAL = 6.0  # seconds
 MAX_POLL_DELAY = 60.0  # seconds; if a poll is later than this, the results are outdated
 _MAX_CPU_SHARE = 0.002  # of one core, which is less than an idle node uses; large trees are polled less often
 
@@ -47,7 +48,10 @@ class ProjectVolumeWatcher:
     async def run(self) -> None:
         while True:
             interval = await self.poll()
-            await asyncio.sleep(interval)
+            if interval > POLL_INTERVAL:
+                await asyncio.sleep(interval)
+            else:
+                await sleep_aligned(POLL_INTERVAL)
 
     async def poll(self) -> float:
         """Check each volume, and return the seconds until the next poll."""

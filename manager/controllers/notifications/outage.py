@@ -25,6 +25,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.aio.backoff import backoff_delay
+from common.aio.timeouts import sleep_aligned
 from common.api import http
 from common.errors import ShoalError
 from common.fs.durable import write_file_atomically
@@ -86,7 +87,9 @@ class OutageNotifier:
         while True:
             if self._list_receivers():
                 await self._poll()
-            await asyncio.sleep(POLL_INTERVAL * random.uniform(0.5, 1.5))
+                await asyncio.sleep(POLL_INTERVAL * random.uniform(0.5, 1.5))
+            else:
+                await sleep_aligned(POLL_INTERVAL)
 
     def _list_receivers(self) -> list[Receiver]:
         view = self._context.store.view()

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
 from msgspec.structs import replace
 
+from common.aio.timeouts import sleep_aligned
 from common.model import NodeDescription
 from common.model.node import NodeCheckFailure
 from common.protocol.checkup import DoctorFinding, select_failed_checks
@@ -27,4 +27,4 @@ class FailedCheckReporter:
     async def run(self) -> None:
         while True:
             self._failures = [*select_failed_checks(await self._run_checks())]
-            await asyncio.sleep(CHECK_INTERVAL)
+            await sleep_aligned(CHECK_INTERVAL)
