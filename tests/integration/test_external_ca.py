@@ -87,9 +87,8 @@ async def test_user_expires_as_requested_despite_longer_certificate(server: Fake
         create_request = CreateUserRequest(
             name="alice", role="admin", csr=requests.generate_key_and_csr()[1], expires=3600
         )
-        user, issued = await UsersApi(node.context)._issue_credential(
-            User(id="user1", spec=UserSpec(name="alice", role="admin")), create_request
-        )
+        add_credential, issued = await UsersApi(node.context)._issue_credential("user1", create_request)
+    user = add_credential(User(id="user1", spec=UserSpec(name="alice", role="admin")))
     assert user.certificate is not None
     assert user.certificate.expires_at == issued.until < datetime.now(UTC) + timedelta(hours=1)
 

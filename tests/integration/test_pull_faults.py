@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from aiohttp import web
@@ -588,7 +588,7 @@ async def test_slow_registry_is_skipped_briefly_except_the_cluster_registry(
         cluster_client = RegistryOperations(
             client._transport.settings,
             store,
-            cluster_registry=Mock(serves_domain=lambda domain: domain == registry.host),
+            cluster_registry=MagicMock(serves_domain=lambda domain: domain == registry.host),
         )
         clock = Mock(monotonic=lambda: 100.0)
         monkeypatch.setattr(distribution, "time", clock)

@@ -145,6 +145,7 @@ async def test_backup_of_a_replica_saves_one_snapshot_of_it(
         if has_space:
             await write_and_wait(testbed, data, "b")
         saved.append(describe_tree(directory))
+        Path(target.repository, "snapshots/snapshot").mkdir(parents=True)
         yield {"aux": {"ID": "snapshot"}}
 
     monkeypatch.setattr(BackupRepository, "save", save)
