@@ -55,6 +55,7 @@ image lookups between nodes   -       -       -    -    /shoal/v1/image-presence
 data held by a node           -       -       -    -    /shoal/v1/cluster/node-data /shoal/v1/node-data
 users                         -       -       -    -    /shoal/v1/cluster/users
 remote access                 -       -       -    -    /shoal/v1/cluster/api
+the dashboard's domain        see     see     see  -    /shoal/v1/cluster/dashboard
 data path encryption          -       -       -    -    /shoal/v1/cluster/encryption
 task rebalancing              -       -       -    -    /shoal/v1/cluster/balance
 registry credentials          -       -       -    -    /shoal/v1/cluster/accounts

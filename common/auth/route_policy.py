@@ -163,6 +163,9 @@ GET    /shoal/v1/cluster/accounts                                        manager
 POST   /shoal/v1/cluster/accounts                                        managers
 DELETE /shoal/v1/cluster/accounts/{name}                                 managers
 GET    /shoal/v1/cluster/audit                                           managers
+DELETE /shoal/v1/cluster/dashboard                                       managers
+GET    /shoal/v1/cluster/dashboard                   deploy view         managers
+POST   /shoal/v1/cluster/dashboard                                       managers
 GET    /shoal/v1/cluster/encryption                                      managers
 POST   /shoal/v1/cluster/encryption                                      managers
 GET    /shoal/v1/cluster/balance                                         managers

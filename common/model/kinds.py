@@ -39,6 +39,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
             "network_keys",
             "registry",
             "web",
+            "dashboard_domain",
             "places_all_volumes",
             "shared_paths",
             "backup_plan",

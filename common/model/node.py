@@ -10,6 +10,7 @@ from msgspec import field
 from common.model.base import EPOCH, Object, Spec, Unsigned
 from common.model.cluster_backups import BackupBranch, ClusterBackupPlan, ClusterBackupStatus
 from common.model.compose_import import ComposeImport
+from common.model.dashboard_domain import DashboardDomain
 from common.model.duty import OverdueDuty
 from common.model.policy import (
     Mask,
@@ -447,6 +448,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     rebalancing_stateless_only: bool = False
     rebalancing_since: datetime | None = field(name="Rebalancing", default=None)
     web: WebConfig = WebConfig()
+    dashboard_domain: DashboardDomain | None = None
     backup_plan: ClusterBackupPlan | None = None
     backup_status: ClusterBackupStatus = ClusterBackupStatus()
     volume_restores: list[VolumeRestore] = []

@@ -173,6 +173,7 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     - `is_deferred`: a development node places no first order, because the hostnames do not reach it.
     - `is_requested`: a user has requested the next order, which is therefore not deferred.
     - `preview_group`, `ordered_at`: only for previews, the group whose budget it counts against, and when its last order started.
+    - `dashboard_domain_id`: only for the dashboard's certificate, the `DashboardDomain.id`. Its key never leaves the managers.
     """
 
     spec: WebCertificateSpec
@@ -194,6 +195,7 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     is_dns_slow: bool = False
     is_deferred: bool = False
     is_requested: bool = False
+    dashboard_domain_id: str = ""
 
     @property
     def active_records(self) -> list[ChallengeRecord]:

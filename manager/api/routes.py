@@ -53,6 +53,7 @@ from manager.api.volumes.volume_choice import VolumeChoiceApi
 from manager.api.volumes.volume_losses import VolumeLossesApi
 from manager.api.volumes.volume_restores import VolumeRestoresApi
 from manager.api.volumes.volumes import VolumesApi
+from manager.api.web.dashboard_domain import DashboardDomainApi
 from manager.api.web.maintenance import MaintenanceApi
 from manager.api.web.web import WebRoutesApi
 from manager.context import Context
@@ -105,6 +106,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         UsageHistoryApi,
         WebHistoryApi,
         WebRoutesApi,
+        DashboardDomainApi,
         VolumesApi,
         VolumeChoiceApi,
         VolumeLossesApi,

@@ -52,6 +52,8 @@ def load_proxy_certificate(
 ) -> Certificate | None:
     """Return a certificate with its key. `id` identifies a cluster-managed certificate or a secret that a route refers to."""
     managed = view.get(WebCertificate, id)
+    if managed is not None and managed.dashboard_domain_id:
+        return None  # only managers hold its key
     if managed is not None:
         key = unseal(id, managed.sealed_key).decode() if managed.chain else ""
         return Certificate(names=managed.spec.names, chain=managed.chain, key=key) if key else None
@@ -82,7 +84,7 @@ def affected_proxy_object_ids(change: ObjectChange) -> Iterable[str]:
         case PreviewGroup():
             return (SETTINGS_ID,)
         case Cluster():
-            configs = [object.web for object in (before, after) if isinstance(object, Cluster)]
+            configs = [(each.web, each.dashboard_domain) for each in (before, after) if isinstance(each, Cluster)]
             return (SETTINGS_ID,) if len(configs) < 2 or configs[0] != configs[1] else ()
         case Service():
             specs = [object.spec for object in (before, after) if isinstance(object, Service)]

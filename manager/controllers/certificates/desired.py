@@ -2,7 +2,7 @@
 
 Hostnames added together share a certificate, to minimize orders. Hostnames that fail validation are split off, so that they do
 not delay the others. A name that is split off keeps the chain and key that it had. A preview never shares an order with another
-stack, and production never depends on a preview's certificate.
+stack, and production never depends on a preview's certificate. The dashboard's certificate shares nothing with those of routes.
 """
 
 from __future__ import annotations
@@ -34,11 +34,13 @@ from manager.state.web.certificate_budget import (
     next_time_within_limit,
     registered_domain,
 )
+from manager.state.web.dashboard_domain import find_dashboard_certificate, get_dashboard_domain
 from manager.state.web.web_certificates import (
     hostnames_needing_certificates,
     is_certificate_referenced,
     is_from_previous_ca,
     is_overdue,
+    list_route_certificates,
     names_in_use,
 )
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
@@ -71,8 +73,10 @@ def reconcile_certificates(view: StoreView) -> Iterator[Change]:
     """Yield the changes that add missing certificates, and delete those that are no longer of use."""
     required = _hostnames_by_requester(view)
     production_names = {*required.get(_PRODUCTION, ())}
+    yield from _reconcile_dashboard_certificate(view)
+
     certificates = []
-    for certificate in view.all(WebCertificate):
+    for certificate in list_route_certificates(view):
         has_expired = _retention_end(view, certificate) <= view.now and not certificate.dns_records
         if has_expired and not is_certificate_referenced(view, certificate):
             yield DeleteObject(certificate)
@@ -89,6 +93,19 @@ def reconcile_certificates(view: StoreView) -> Iterator[Change]:
             new = replace(_new_certificate(names), preview_group=requester.group)
             certificates.append(new)
             yield PutObject(new)
+
+
+def _reconcile_dashboard_certificate(view: StoreView) -> Iterator[Change]:
+    """Give the current domain a new certificate, and delete those of earlier domains once their DNS records are removed."""
+    domain = get_dashboard_domain(view)
+    current = find_dashboard_certificate(view)
+    if domain and current is None:
+        yield PutObject(replace(_new_certificate([domain.hostname]), dashboard_domain_id=domain.id))
+
+    for certificate in view.all(WebCertificate):
+        is_retired = certificate.dashboard_domain_id and not names_in_use(view, certificate)
+        if is_retired and not certificate.dns_records:
+            yield DeleteObject(certificate)
 
 
 def _retention_end(view: StoreView, certificate: WebCertificate) -> datetime:

@@ -5,12 +5,18 @@ from __future__ import annotations
 from common.model import Cluster, Service, WebCertificate, WebConfig
 from common.web.service_routes import covers_hostname
 from manager.state.references import find_references
+from manager.state.web.dashboard_domain import get_dashboard_domain
 from manager.store.base import StoreView
 from manager.store.resource_keys import resource_key
 
 
 def get_web_config(view: StoreView) -> WebConfig:
     return next((cluster.web for cluster in view.all(Cluster)), WebConfig())
+
+
+def list_route_certificates(view: StoreView) -> list[WebCertificate]:
+    """Return the certificates that routes can use, which excludes the dashboard's."""
+    return [certificate for certificate in view.all(WebCertificate) if not certificate.dashboard_domain_id]
 
 
 def hostnames_needing_certificates(view: StoreView) -> list[str]:
@@ -26,7 +32,10 @@ def is_certificate_referenced(view: StoreView, certificate: WebCertificate) -> b
 
 
 def names_in_use(view: StoreView, certificate: WebCertificate) -> list[str]:
-    """Return the certificate's names that current routes need. Only these are renewed and monitored."""
+    """Return the certificate's names that current routes or the dashboard need. Only these are renewed and monitored."""
+    if certificate.dashboard_domain_id:
+        domain = get_dashboard_domain(view)
+        return [domain.hostname] if domain and domain.id == certificate.dashboard_domain_id else []
 
     def is_routed(host: str) -> bool:
         return any(reference.is_active for reference in find_references(view, "certificate", host))
@@ -38,14 +47,14 @@ def _dependent_hostnames(view: StoreView, name: str) -> list[str]:
     """Return the name itself and, for a wildcard, the hostnames that it covers and that have no separate certificate."""
     if not name.startswith("*."):
         return [name]
-    certified = {host for certificate in view.all(WebCertificate) for host in certificate.spec.names}
+    certified = {host for certificate in list_route_certificates(view) for host in certificate.spec.names}
     hosts = hostnames_needing_certificates(view)
     return [name, *(host for host in hosts if host not in certified and covers_hostname([name], host))]
 
 
 def find_serving_certificate(view: StoreView, host: str) -> WebCertificate | None:
     """Return the certificate that nodes present for `host`, which is the one issued last, or else the one on order."""
-    matches = (cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, host))
+    matches = (cert for cert in list_route_certificates(view) if covers_hostname(cert.spec.names, host))
     return max(matches, key=lambda cert: (cert.not_before, host in cert.spec.names), default=None)
 
 
