@@ -19,6 +19,7 @@ PREFIX = "/dashboard"
 TICKET_PATH = f"{PREFIX}/ticket"  # issues a ticket for the URL in the "for" parameter (common/auth/tickets.py)
 SIGN_IN_PATH = "/shoal/v1/sign-in"  # GET: the OIDC provider, if any (common/protocol/users_api.py); POST: its response
 SESSION_PATH = f"{PREFIX}/session"  # GET: current user; POST: exchange a token for a session token; DELETE: sign out
+WEBHOOK_PATH_PREFIX = "/hooks/"  # exists only at the dashboard's domain, whose allow list does not apply to it
 DIST_DIR = Path(__file__).parents[2] / "dashboard" / "dist"  # in a checkout and when installed
 NOT_BUILT_MESSAGE = (
     "the dashboard is not built in this installation: run `make dashboard` in a source checkout (requires "
