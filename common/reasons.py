@@ -56,6 +56,7 @@ class ErrorCode(StrEnum):
     VERSION_CONFLICT = "version_conflict"
     STALE_REVISION = "stale_revision"  # rejects a deploy, which the client then checks again
     PREVIEW_REMOVING = "preview_removing"  # its name is available again soon
+    TOO_MANY_FAILED_SIGN_INS = "too_many_failed_sign_ins"  # replaces status 401 at the dashboard's domain
     NO_SUCH_STACK = "no_such_stack"
     NO_SUCH_CONTAINER = "no_such_container"
     NO_SUCH_IMAGE = "no_such_image"

@@ -408,6 +408,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `rebalancing_since`: the start of the running rebalance, or None once it has finished.
     - `network_keys`: the number of requested key rotations for encrypted networks.
     - `opens_api_port`: version 0.8.0 or later has enabled the TCP API, which is the consent to open its port in firewalls.
+    - `root_changes`: how often a root CA rotation has started or finished. Each change ends the sessions of the dashboard's domain.
     - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/auth/ca/removal.py).
     - `removed_at`: the removal time of recently removed nodes.
     - `grant_salt`: keeps former managers from deriving current grant keys (common/auth/grants.py).
@@ -432,6 +433,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     unlock_key: bytes = b""  # encrypts managers' keys on disk, itself encrypted by the Vault; empty without autolock
     root_ca: RootCA | None = None
     root_rotation: RootRotation | None = None
+    root_changes: int = 0
     removed_nodes: dict[str, datetime] = {}
     removed_at: dict[str, datetime] = {}
     grant_salt: bytes = b""

@@ -41,6 +41,7 @@ class Token(Credential, frozen=True, kw_only=True):
 
     For a dashboard session, `source` is the digest of the token used to log in; the session is valid only while that token is.
     `refresh` is the encrypted OIDC refresh token, used to revalidate the user.
+    `scope` is set for a session of the dashboard's domain, which ends when the cluster's scope changes (`find_session_scope`).
     """
 
     name: str = ""
@@ -48,6 +49,7 @@ class Token(Credential, frozen=True, kw_only=True):
     created_at: datetime = EPOCH
     source: bytes = b""
     refresh: bytes = b""
+    scope: str = ""
 
 
 class User(Object, frozen=True, kw_only=True):

@@ -23,6 +23,8 @@ USER_OU, SERVER_OU = "user", "api"  # OUs that are not node roles, so these cann
 USE_REPORT_INTERVAL = 600.0  # minimum seconds between reports for one credential
 ROOT_ROTATION_GRACE_PERIOD = 15.0  # seconds in which a client that waits for the rotation can still see its end
 _TOKEN_PREFIX = "shoal_"  # lets secret scanners recognize leaked tokens
+_DOMAIN_SESSION_PREFIX = f"{_TOKEN_PREFIX}session_"
+_DOMAIN_SESSION_SALT = b"\xff"  # not ASCII, so no token starts with it
 
 
 class CredentialDigest(msgspec.Struct, frozen=True, array_like=True):
@@ -72,10 +74,14 @@ class CredentialUseReport(msgspec.Struct, frozen=True):
 
 
 class DashboardTokenRequest(msgspec.Struct, frozen=True):
-    """Identifies a user and, by its `digest`, the token that the user presented to the dashboard."""
+    """Identifies a user and, by its `digest`, the token that the user presented to the dashboard.
+
+    `domain_id` is set for a sign-in at the dashboard's domain.
+    """
 
     user: str
     digest: bytes
+    domain_id: str = ""
 
 
 class DashboardToken(msgspec.Struct, frozen=True):
@@ -97,7 +103,7 @@ class OidcProviderInfo(msgspec.Struct, frozen=True):
 class SignInRequest(msgspec.Struct, frozen=True):
     """Completes an authorization code flow (RFC 7636, OpenID Connect Core 3.1) started by a browser or `shoal login`.
 
-    A PEM `csr` requests a certificate instead of a token.
+    A PEM `csr` requests a certificate instead of a token. The node sets `domain_id` for a sign-in at the dashboard's domain.
     """
 
     code: str
@@ -105,6 +111,7 @@ class SignInRequest(msgspec.Struct, frozen=True):
     nonce: str
     redirect: str
     csr: str = ""
+    domain_id: str = ""
 
 
 class SignInResponse(msgspec.Struct, frozen=True):
@@ -124,6 +131,25 @@ class ServerCertificateRequest(msgspec.Struct, frozen=True):
 
 def new_user_token() -> str:
     return f"{_TOKEN_PREFIX}{random_secret()}{random_secret()}"
+
+
+def new_session_token(*, at_domain: bool) -> str:
+    if at_domain:
+        return f"{_DOMAIN_SESSION_PREFIX}{random_secret()}{random_secret()}"
+    return new_user_token()
+
+
+def is_domain_session(token: str) -> bool:
+    return token.startswith(_DOMAIN_SESSION_PREFIX)
+
+
+def token_digest(token: str, *, at_domain: bool) -> bytes:
+    """Return the digest under which a listener looks up a token.
+
+    Only the dashboard's domain salts its sessions, so they are unknown everywhere else, even to an older release.
+    """
+    salt = _DOMAIN_SESSION_SALT if at_domain and is_domain_session(token) else b""
+    return credential_digest(salt + token.encode())
 
 
 def is_user_token(text: str) -> bool:

@@ -11,14 +11,17 @@ from collections.abc import Mapping
 
 import structlog
 from aiohttp import web
+from msgspec.structs import replace
 
 from common.api import http, unauthenticated
-from common.auth import tickets
-from common.errors import Unavailable
+from common.auth import caller, tickets
+from common.errors import Forbidden, Unavailable
 from common.protocol.users_api import SignInRequest
 from common.web import dashboard, origin_checks
 from common.web.dashboard import PREFIX, SESSION_PATH, SIGN_IN_PATH, TICKET_PATH
-from worker.membership.authenticator import UserAuthenticator
+from worker.api.domain.failed_sign_ins import ProviderQueue
+from worker.api.domain.visit import find_domain_visit
+from worker.membership.authenticator import AuthenticatedUser, UserAuthenticator
 
 log = structlog.get_logger()
 
@@ -28,6 +31,7 @@ class UnauthenticatedEndpoints:
 
     def __init__(self, users: UserAuthenticator, *, dashboard_enabled: bool = True) -> None:
         self._users = users
+        self._provider_queue = ProviderQueue()
         self._handlers = {("GET", SIGN_IN_PATH): self._get_provider, ("POST", SIGN_IN_PATH): self._sign_in}
         self._files: Mapping[str, bytes] = {}
         self._dashboard_enabled = dashboard_enabled
@@ -67,15 +71,27 @@ class UnauthenticatedEndpoints:
         return dashboard.static_file_response(self._files, request.path.removeprefix(f"{PREFIX}/"))
 
     async def _issue_ticket(self, request: web.Request) -> web.StreamResponse:
-        ticket = await self._users.issue_ticket(tickets.bearer_token(request), request.query.get("for", ""))
+        token = tickets.bearer_token(request)
+        at_domain = find_domain_visit(request) is not None
+        ticket = await self._users.issue_ticket(token, request.query.get("for", ""), at_domain=at_domain)
         return http.json_response({"ticket": ticket})
 
     async def _create_session(self, request: web.Request) -> web.StreamResponse:
-        return http.json_response({"token": await self._users.issue_dashboard_token(tickets.bearer_token(request))})
+        auth = await self._authenticate_bearer(request)
+        visit = find_domain_visit(request)
+        issued = await self._users.issue_dashboard_token(auth, visit.domain.id if visit else "")
+        _name_user_in_audit_log(request, auth)
+        return http.json_response({"token": issued or tickets.bearer_token(request)})
 
     async def _delete_session(self, request: web.Request) -> web.StreamResponse:
-        await self._users.revoke_dashboard_token(tickets.bearer_token(request))
+        auth = await self._authenticate_bearer(request)
+        await self._users.revoke_dashboard_token(auth)
+        _name_user_in_audit_log(request, auth)
         return http.empty_response()
+
+    async def _authenticate_bearer(self, request: web.Request) -> AuthenticatedUser:
+        at_domain = find_domain_visit(request) is not None
+        return await self._users.authenticate_token(tickets.bearer_token(request), at_domain=at_domain)
 
     async def _get_provider(self, _: web.Request) -> web.StreamResponse:
         return web.Response(body=await self._users.get_oidc_provider(), content_type="application/json")
@@ -83,4 +99,23 @@ class UnauthenticatedEndpoints:
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
         unauthenticated.check_body_size(request)
         await unauthenticated.read_body_with_timeout(request)
-        return http.json_response(await self._users.sign_in(await http.read_json(request, SignInRequest)))
+        body = await http.read_json(request, SignInRequest)
+        visit = find_domain_visit(request)
+        if visit is None:
+            return http.json_response(await self._users.sign_in(replace(body, domain_id="")))
+
+        _check_dashboard_sign_in(request, body)
+        async with self._provider_queue.take_turn(request, visit.address):
+            return http.json_response(await self._users.sign_in(replace(body, domain_id=visit.domain.id)))
+
+
+def _check_dashboard_sign_in(request: web.Request, body: SignInRequest) -> None:
+    """Reject a code that the provider sent elsewhere. It may allow redirects to other ports or subdomains, which services control."""
+    page = f"https://{request.host}{PREFIX}/"
+    if body.csr or body.redirect not in (page, f"{page}index.html"):
+        raise Forbidden(f"only the dashboard can use single sign-on at this domain: open {page}")
+
+
+def _name_user_in_audit_log(request: web.Request, auth: AuthenticatedUser) -> None:
+    if find_domain_visit(request):
+        caller.set_caller(auth.as_caller(http.client_address(request)))

@@ -32,6 +32,7 @@ FRESHNESS_POLL_INTERVAL = 2.0  # seconds between checks that the manager is in c
 CACHE_STALE_TIMEOUT = 10.0  # seconds without that confirmation before the cache expires
 CACHE_WAIT_TIMEOUT = 5.0  # seconds that a request waits for a starting manager
 STORE_RECOVERY_TIMEOUT = 1.0  # seconds that it waits instead if the store is known to be unavailable
+UPDATE_DELIVERY_DELAY = 0.5  # seconds in which the manager's stream delivers an update that its store has applied
 
 _decode = msgspec.json.Decoder(users_api.UsersUpdate).decode
 
@@ -57,7 +58,7 @@ class UserAuthenticator:
         self._last_report_times: dict[bytes, float] = {}  # event loop time of each credential's last usage report
         self._unreported_uses: dict[str, set[bytes]] = {}  # credential digests by user ID
         self._cache_current = asyncio.Event()
-        self._cache_updated = asyncio.Event()  # set and replaced on each update
+        self._cache_updated = asyncio.Event()  # set and replaced on each update and confirmation
         self._last_confirmed_time = 0.0  # event loop time at which the cache was last known to be current
         self._connections: dict[int, tuple[AuthenticatedUser, web.Request]] = {}
         self._sync_error = ""  # why the manager could not confirm that the cache is current
@@ -77,30 +78,50 @@ class UserAuthenticator:
         self._preview_groups = self._preview_groups or frozenset()
         return self._preview_groups
 
-    async def authenticate_token(self, token: str) -> AuthenticatedUser:
-        """Raises Unauthorized or Unavailable."""
-        return await self._authenticate(users_api.credential_digest(token.encode()), "token")
+    async def authenticate_token(self, token: str, *, at_domain: bool = False) -> AuthenticatedUser:
+        """Raises Unauthorized or Unavailable. Sessions of the dashboard's domain are valid only `at_domain`."""
+        digest = users_api.token_digest(token, at_domain=at_domain)
+        if at_domain and users_api.is_domain_session(token):
+            return await self._authenticate_domain_session(digest)
+        return await self._authenticate(digest, "token")
+
+    async def _authenticate_domain_session(self, digest: bytes) -> AuthenticatedUser:
+        """Reject a session only once the cache is known to be current, because another manager may just have issued it.
+
+        This waits for the periodic confirmation, so that invalid sessions cause no requests to the store.
+        """
+        confirmed_by = asyncio.get_running_loop().time() + UPDATE_DELIVERY_DELAY
+        with suppress(Unauthorized):
+            return await self._authenticate(digest, "session")
+        try:
+            async with asyncio.timeout(CACHE_STALE_TIMEOUT):
+                while digest not in self._credentials and self._last_confirmed_time < confirmed_by:
+                    await self._cache_updated.wait()
+        except TimeoutError:
+            raise self._stale_cache_error(digest) from None
+        return await self._authenticate(digest, "session")
 
     async def authenticate_certificate(self, der: bytes) -> AuthenticatedUser:
         """Authenticate a client certificate that TLS has verified. Raises Unauthorized or Unavailable."""
         return await self._authenticate(users_api.credential_digest(der), "certificate")
 
-    async def redeem_ticket(self, key: str) -> AuthenticatedUser:
+    async def redeem_ticket(self, key: str, *, at_domain: bool = False) -> AuthenticatedUser:
         """Redeem a single-use ticket. Raises Unauthorized or Unavailable."""
-        if not (digest := await self._call_ticket_api("DELETE", key)):
+        if not (digest := await self._call_ticket_api("DELETE", key, at_domain)):
             raise Unauthorized("the ticket has expired or was already used: request a new one")
         return await self._authenticate(digest, "ticket's token")
 
-    async def issue_ticket(self, token: str, address: str) -> str:
+    async def issue_ticket(self, token: str, address: str, *, at_domain: bool = False) -> str:
         """Issue a ticket for one request to `address` by the token's user. Raises Unauthorized or Unavailable."""
-        auth = await self.authenticate_token(token)
+        auth = await self.authenticate_token(token, at_domain=at_domain)
         ticket, key = tickets.new_auth_ticket(address)
-        await self._call_ticket_api("PUT", key, auth.digest)
+        await self._call_ticket_api("PUT", key, at_domain, auth.digest)
         return ticket
 
-    async def _call_ticket_api(self, method: str, key: str, digest: bytes = b"") -> bytes:
+    async def _call_ticket_api(self, method: str, key: str, at_domain: bool, digest: bytes = b"") -> bytes:
         self._manager.require_local_manager()
-        return await self._manager.call(method, tickets.TICKETS_PATH.format(key=key), digest, wait=False)
+        path = tickets.TICKETS_PATH.format(key=f"domain-{key}" if at_domain else key)
+        return await self._manager.call(method, path, digest, wait=False)
 
     async def _authenticate(self, digest: bytes, kind: str) -> AuthenticatedUser:
         if reason := self._membership.no_manager_reason():
@@ -137,15 +158,13 @@ class UserAuthenticator:
             cause = "this manager cannot use etcd: run `shoal status` on it for details"
         return Unavailable(f"cannot authenticate users: store unavailable: {cause}")
 
-    async def issue_dashboard_token(self, token: str) -> str:
-        """Exchange a token for a dashboard token, which expires a few hours after its last use. Raises Unauthorized or Unavailable."""
-        user, digest = await self.authenticate_token(token)
-        response = await self._manager.call(
-            "POST", users_api.DASHBOARD_TOKEN_PATH, users_api.DashboardTokenRequest(user.id, digest), wait=False
-        )
+    async def issue_dashboard_token(self, auth: AuthenticatedUser, domain_id: str) -> str:
+        """Start a dashboard session and return its token, or "" if `auth` is a session already. Raises Unauthorized or Unavailable."""
+        request = users_api.DashboardTokenRequest(auth.user.id, auth.digest, domain_id)
+        response = await self._manager.call("POST", users_api.DASHBOARD_TOKEN_PATH, request, wait=False)
         issued = msgspec.json.decode(response, type=users_api.DashboardToken).token
         await self._wait_for_token(issued)
-        return issued or token
+        return issued
 
     async def get_oidc_provider(self) -> bytes:
         """Return the OIDC provider (users.Provider) as JSON. Raises Unavailable."""
@@ -162,17 +181,16 @@ class UserAuthenticator:
 
     async def _wait_for_token(self, token: str) -> None:
         """Wait until a new token is in the cache, so that it can be used immediately."""
+        digest = users_api.token_digest(token, at_domain=users_api.is_domain_session(token))
         with suppress(TimeoutError):
             async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
-                while token and users_api.credential_digest(token.encode()) not in self._credentials:
+                while token and digest not in self._credentials:
                     await self._cache_updated.wait()
 
-    async def revoke_dashboard_token(self, token: str) -> None:
+    async def revoke_dashboard_token(self, auth: AuthenticatedUser) -> None:
         """Revoke a dashboard token. Other tokens are unaffected. Raises Unauthorized or Unavailable."""
-        user, digest = await self.authenticate_token(token)
-        await self._manager.call(
-            "DELETE", users_api.DASHBOARD_TOKEN_PATH, users_api.DashboardTokenRequest(user.id, digest), wait=False
-        )
+        request = users_api.DashboardTokenRequest(auth.user.id, auth.digest)
+        await self._manager.call("DELETE", users_api.DASHBOARD_TOKEN_PATH, request, wait=False)
 
     def _record_use(self, user: UserRecord, credential: CredentialDigest) -> None:
         """Queue a usage report for the credential, unless one was sent recently."""
@@ -240,6 +258,7 @@ class UserAuthenticator:
                     if self._cache_current.is_set() and not limit.expired():
                         self._last_confirmed_time = asyncio.get_running_loop().time()
                         limit.reschedule(self._last_confirmed_time + CACHE_STALE_TIMEOUT)
+                        self._wake_cache_waiters()
                 self._abort_revoked_connections()
 
         async def report_periodically() -> None:
@@ -278,13 +297,16 @@ class UserAuthenticator:
         self._credentials |= credentials
 
         self._abort_revoked_connections()
-        self._cache_updated.set()
-        self._cache_updated = asyncio.Event()
+        self._wake_cache_waiters()
         if update.all:
             self._preview_groups = frozenset(update.preview_groups)
             self._last_confirmed_time = asyncio.get_running_loop().time()
             self._sync_error = ""
             self._cache_current.set()
+
+    def _wake_cache_waiters(self) -> None:
+        self._cache_updated.set()
+        self._cache_updated = asyncio.Event()
 
     def _expire_dropped_root(self, credential: CredentialDigest) -> CredentialDigest:
         """End the open connections of a former root's certificate after the grace period. TLS already rejects new ones."""
@@ -314,6 +336,8 @@ class UserAuthenticator:
 
 
 def _describe_replacement(kind: str) -> str:
+    if kind == "session":
+        return "sign in again"
     if kind == "certificate":
         return "an admin can issue a new context with `shoal user renew USER`. With single sign-on, run `shoal login`"
     return "an admin can issue a new one with `shoal user renew USER --token` or `shoal user tokens USER --add NAME`"

@@ -28,6 +28,7 @@ from manager.auth.ca.user_certificates import record_issuing_root, record_root_o
 from manager.auth.oidc.provider import OidcIdentity, OidcProvider
 from manager.context import Context
 from manager.state.access import user_credentials
+from manager.state.access.domain_sessions import choose_session_scope, without_ended_sessions
 from manager.store.base import Change, PutObject, StoreView
 
 MAX_CONCURRENT_REQUESTS = 8  # concurrent requests to the provider
@@ -71,7 +72,9 @@ class OidcApi:
             if current.id != user.id and body.csr:
                 raise Conflict("this user was created by a concurrent sign-in: try again")
             sealed = self._seal_refresh_token(current, identity)
-            current = user_credentials.with_login_session(current, replace(session, refresh=sealed), datetime.now(UTC))
+            stored = replace(session, refresh=sealed, scope=choose_session_scope(view, body.domain_id))
+            current = without_ended_sessions(view, current)
+            current = user_credentials.with_login_session(current, stored, datetime.now(UTC))
             if cluster is not None:
                 current = record_issuing_root(current, session, cluster)
             return [PutObject(current)], None
@@ -90,8 +93,8 @@ class OidcApi:
             certificate = await issue_certificate(cluster, self._context.vault, body.csr, holder, CERTIFICATE_LIFETIME)
             digest = users_api.credential_digest(parse_pem_bundle(certificate)[0])
         else:
-            token = users_api.new_user_token()
-            digest = users_api.credential_digest(token.encode())
+            token = users_api.new_session_token(at_domain=bool(body.domain_id))
+            digest = users_api.token_digest(token, at_domain=bool(body.domain_id))
         kind = LOGIN if body.csr else DASHBOARD
         session = Token(
             digest=digest,

@@ -27,6 +27,7 @@ from manager.api.access.users import (
 )
 from manager.api.base import Endpoints
 from manager.state.access import user_credentials
+from manager.state.access.domain_sessions import choose_session_scope, without_ended_sessions
 from manager.state.lookup import require_object
 from manager.store.base import Change, PutObject, StoreView
 
@@ -51,9 +52,9 @@ class UserTokensApi(Endpoints):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        user = user_credentials.prune_login_sessions(
-            require_object(self._context.view, User, request.match_info["name"]), datetime.now(UTC)
-        )
+        view = self._context.view
+        user = without_ended_sessions(view, require_object(view, User, request.match_info["name"]))
+        user = user_credentials.prune_login_sessions(user, datetime.now(UTC))
         return http.json_response(
             [_credential_json(kind, credential) for kind, credential in user_credentials.iter_credentials(user)]
         )
@@ -74,7 +75,7 @@ class UserTokensApi(Endpoints):
         )
 
         def build(view: StoreView) -> tuple[Sequence[Change], User]:
-            user = require_object(view, User, request.match_info["name"])
+            user = without_ended_sessions(view, require_object(view, User, request.match_info["name"]))
             check_locally_managed(user)
             if any(other.name == body.name and other.kind == TOKEN for other in user.tokens):
                 raise Conflict(
@@ -108,16 +109,18 @@ class UserTokensApi(Endpoints):
     async def create_session(self, request: web.Request) -> web.Response:
         """Exchange a user's credential for a dashboard session token."""
         body = await http.read_json(request, users_api.DashboardTokenRequest)
-        token = users_api.new_user_token()
+        at_domain = bool(body.domain_id)
+        token = users_api.new_session_token(at_domain=at_domain)
+        digest = users_api.token_digest(token, at_domain=at_domain)
 
         def build(view: StoreView) -> tuple[Sequence[Change], users_api.DashboardToken]:
             user, source = _authenticate(view, body)
             if isinstance(source, Token) and source.kind != TOKEN:
                 return [], users_api.DashboardToken()
-            session = user_credentials.new_dashboard_token(
-                source, users_api.credential_digest(token.encode()), datetime.now(UTC)
-            )
-            updated = user_credentials.with_login_session(user, session, datetime.now(UTC))
+            now = datetime.now(UTC)
+            scope = choose_session_scope(view, body.domain_id)
+            session = user_credentials.new_dashboard_token(source, digest, now, scope)
+            updated = user_credentials.with_login_session(without_ended_sessions(view, user), session, now)
             return [PutObject(updated)], users_api.DashboardToken(token)
 
         caller.set_caller(caller.DAEMON)  # users are not allowed to modify their own records

@@ -34,6 +34,7 @@ from manager.auth.ca.authority import issue_certificate, issuing_root_ca
 from manager.auth.ca.user_certificates import certificate_state, has_dropped_root, record_issuing_root
 from manager.stacks.gitops.follow_user import describe_dependent_stacks
 from manager.state.access import user_credentials
+from manager.state.access.domain_sessions import find_session_scope, without_ended_sessions
 from manager.state.grants import find_granted_groups
 from manager.state.lookup import require_object
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
@@ -314,7 +315,7 @@ def _all_users(view: StoreView) -> users_api.UsersUpdate:
 def _user_updates(view: StoreView, changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:
     if any(isinstance(change.object, PreviewGroup) and not (change.before and change.after) for change in changes):
         return _all_users(view)  # creating or removing a group changes what the grants of its name mean
-    if any(map(_changes_trusted_roots, changes)):
+    if any(map(_may_end_credentials, changes)):
         return _all_users(view)
 
     relevant = [change for change in changes if isinstance(change.object, User)]
@@ -326,9 +327,11 @@ def _user_updates(view: StoreView, changes: Sequence[ObjectChange]) -> users_api
     )
 
 
-def _changes_trusted_roots(change: ObjectChange) -> bool:
+def _may_end_credentials(change: ObjectChange) -> bool:
     before, after = change.before, change.after
-    return isinstance(before, Cluster) and isinstance(after, Cluster) and before.tls_info != after.tls_info
+    if not isinstance(before, Cluster) or not isinstance(after, Cluster):
+        return False
+    return before.tls_info != after.tls_info or find_session_scope(before) != find_session_scope(after)
 
 
 def _auth_record(view: StoreView, user: User) -> users_api.UserRecord:
@@ -339,7 +342,7 @@ def _auth_record(view: StoreView, user: User) -> users_api.UserRecord:
             credential.last_used_at.timestamp(),
             any(has_dropped_root(cluster, user, credential) for cluster in view.all(Cluster)),
         )
-        for _, credential in user_credentials.iter_credentials(user)
+        for _, credential in user_credentials.iter_credentials(without_ended_sessions(view, user))
     )
     groups = find_granted_groups(view, user.spec.stacks)
     return users_api.UserRecord(

@@ -226,6 +226,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
         implicit=False,
         root_ca=None,
         root_rotation=None,
+        root_changes=0,
         removed_nodes={},
         removed_at={},
         grant_salt=b"",

@@ -87,7 +87,9 @@ def start_root_rotation(cluster: Cluster, root: RootCA, vault: Vault) -> Cluster
     if Certificate.from_pem(current.certificate).subject == Certificate.from_pem(root.certificate).subject:
         raise InvalidArgument("invalid CA certificate: its subject must differ from that of the current root")
     trust, rotation = root.certificate + current.certificate, RootRotation(root=_cross_signed(root, current, vault))
-    return replace(cluster, root_rotation=rotation, tls_info=build_tls_info(trust, current))
+    return replace(
+        cluster, root_rotation=rotation, root_changes=cluster.root_changes + 1, tls_info=build_tls_info(trust, current)
+    )
 
 
 def _cross_signed(root: RootCA, signer: RootCA, vault: Vault) -> RootCA:
@@ -157,6 +159,7 @@ def finish_root_rotation(cluster: Cluster, vault: Vault) -> Cluster:
         ),
         root_ca=root,
         root_rotation=None,
+        root_changes=cluster.root_changes + 1,
         tls_info=build_tls_info(root.certificate, root),
         join_secrets=rotate_join_secrets(cluster.join_secrets, vault, *JOIN_ROLES),
     )

@@ -14,6 +14,9 @@ from common.model.user import CERTIFICATE, DASHBOARD, TOKEN
 from common.protocol import users_api
 
 SESSION_LIFETIME = timedelta(hours=8)  # idle lifetime of a dashboard token or `shoal login` certificate
+DOMAIN_SESSION_LIFETIME = timedelta(
+    days=7
+)  # of a sign-in with a token at the dashboard's domain; use does not extend it
 USE_RECORD_INTERVAL = timedelta(seconds=users_api.USE_REPORT_INTERVAL)
 MAX_TOKENS = 100  # per user, excluding tokens from `shoal user create` and `shoal user renew`
 C = TypeVar("C", bound=Credential)
@@ -55,18 +58,21 @@ def prune_login_sessions(user: User, now: datetime) -> User:
 
 def limit_login_sessions(user: User, now: datetime) -> User:
     """Return the user with no session that lasts longer than a new one would."""
-    latest = now + SESSION_LIFETIME
-    tokens = [
-        token if token.kind == TOKEN else replace(token, expires_at=min(token.expires_at, latest))
-        for token in user.tokens
-    ]
-    return replace(user, tokens=tokens)
+
+    def limit(token: Token) -> Token:
+        if token.kind == TOKEN:
+            return token
+        lifetime = DOMAIN_SESSION_LIFETIME if token.scope and token.source else SESSION_LIFETIME
+        return replace(token, expires_at=min(token.expires_at, now + lifetime))
+
+    return replace(user, tokens=[*map(limit, user.tokens)])
 
 
-def new_dashboard_token(source: Credential, digest: bytes, now: datetime) -> Token:
-    """Create the token of a dashboard session that signed in with `source`."""
+def new_dashboard_token(source: Credential, digest: bytes, now: datetime, scope: str = "") -> Token:
+    """Create the token of a dashboard session that signed in with `source`. `scope` is set at the dashboard's domain."""
     name = source.name if isinstance(source, Token) else ""
-    until = min(now + SESSION_LIFETIME, source.expires_at)
+    lifetime = DOMAIN_SESSION_LIFETIME if scope else SESSION_LIFETIME
+    until = min(now + lifetime, source.expires_at)
     return Token(
         digest=digest,
         expires_at=until,
@@ -75,6 +81,7 @@ def new_dashboard_token(source: Credential, digest: bytes, now: datetime) -> Tok
         kind=DASHBOARD,
         created_at=now,
         source=source.digest,
+        scope=scope,
     )
 
 
@@ -95,13 +102,20 @@ def record_credential_use(user: User, digests: Collection[bytes], now: datetime)
         is_recent = now - cred.last_used_at < USE_RECORD_INTERVAL / 2 and not is_in_future(cred.last_used_at, now)
         if cred.digest not in digests or is_recent:
             return cred
-        until = cred.expires_at
-        if isinstance(cred, Token) and cred.kind == DASHBOARD and (source := find_credential(user, cred.source)):
-            until = max(until, min(now + SESSION_LIFETIME, source.expires_at))
-        return replace(cred, last_used_at=now, expires_at=until)
+        return replace(cred, last_used_at=now, expires_at=_expiry_after_use(user, cred, now))
 
     token, certificate = (item and mark_used(item) for item in (user.token, user.certificate))
     tokens = [mark_used(item) for item in user.tokens]
     if (token, certificate, tokens) == (user.token, user.certificate, user.tokens):
         return user
     return replace(user, token=token, certificate=certificate, tokens=tokens)
+
+
+def _expiry_after_use(user: User, credential: Credential, now: datetime) -> datetime:
+    """Extend a dashboard session that signed in with a token, unless that was at the dashboard's domain."""
+    if not isinstance(credential, Token) or credential.kind != DASHBOARD or credential.scope:
+        return credential.expires_at
+    source = find_credential(user, credential.source)
+    if source is None:
+        return credential.expires_at
+    return max(credential.expires_at, min(now + SESSION_LIFETIME, source.expires_at))

@@ -26,6 +26,7 @@ from common.errors import Forbidden, Unauthorized
 from common.identity.tls import ROLES_BY_OU
 from common.protocol.users_api import USER_OU
 from worker.api.access.private_values import VALUE_READER
+from worker.api.domain.visit import find_domain_visit
 from worker.api.http import route_name
 from worker.api.transport.tls import ApiTls
 from worker.membership.authenticator import AuthenticatedUser, UserAuthenticator
@@ -86,10 +87,11 @@ class ApiAuthenticator:
             raise Unauthorized(
                 "client certificate was issued by the cluster CA but is not a user certificate: create one with `shoal user create`"
             )
+        at_domain = find_domain_visit(request) is not None
         if token := tickets.bearer_token(request):
-            return await self._users.authenticate_token(token)
+            return await self._users.authenticate_token(token, at_domain=at_domain)
         if ticket := tickets.ticket_key_from_request(request):
-            return await self._users.redeem_ticket(ticket)
+            return await self._users.redeem_ticket(ticket, at_domain=at_domain)
         raise Unauthorized(
             "a client certificate or token is required: create one with `shoal user create` on a manager, and pass a token in SHOAL_TOKEN"
         )

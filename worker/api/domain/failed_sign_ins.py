@@ -1,0 +1,128 @@
+"""Limits what anonymous visitors of the dashboard's domain can cause in the audit log and at the identity provider.
+
+A credential is always checked first, so a valid one is never refused, even from an address that is over the limit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import math
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from weakref import WeakValueDictionary
+
+import structlog
+from aiohttp import web
+
+from common.api import http
+from common.auth import caller, tickets
+from common.errors import ShoalError, Unauthorized
+from common.reasons import ERROR_CODE_HEADER, ErrorCode
+from common.web.dashboard import SIGN_IN_PATH
+from worker.api.domain.visit import find_domain_visit
+from worker.api.http import SKIP_AUDIT_KEY
+
+FAILURE_WINDOW = 60.0  # seconds
+MAX_FAILURES_PER_SOURCE = 10  # per window
+MAX_FAILURES = 300  # per window, of all sources; this bounds the table
+PROVIDER_FAILURE_PAUSE = 1.0  # seconds between a source's failed single sign-on and its next one
+_IPV6_SOURCE_PREFIX = 64  # one subscriber has at least this network
+
+log = structlog.get_logger()
+
+
+def source_of_address(address: str) -> str:
+    """Return what the limits apply to: an IPv4 address, or an IPv6 address's network."""
+    if ":" not in address:
+        return address
+    return str(ipaddress.ip_network((address, _IPV6_SOURCE_PREFIX), strict=False))
+
+
+class FailedSignInLimit:
+    """Counts the requests that fail without an authenticated user, in fixed windows."""
+
+    def __init__(self) -> None:
+        self._failures: Counter[str] = Counter()  # by source
+        self._total = 0
+        self._window_end = -math.inf
+        self._has_warned = False
+
+    def admit_failure(self, source: str, now: float) -> bool:
+        """Count a failure, or return False if it is over the limit."""
+        if now >= self._window_end:
+            self._failures.clear()
+            self._total = 0
+            self._window_end = now + FAILURE_WINDOW
+            self._has_warned = False
+        if self._failures[source] >= MAX_FAILURES_PER_SOURCE or self._total >= MAX_FAILURES:
+            return False
+        self._failures[source] += 1
+        self._total += 1
+        return True
+
+    @web.middleware
+    async def limit_failures(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
+        """Keep failures over the limit out of the audit log, and answer those of a credential with status 429.
+
+        Install this outside the middleware that turns errors into responses.
+        """
+        visit = find_domain_visit(request)
+        if visit is None:
+            return await handler(request)
+
+        caller.set_caller(caller.DAEMON)  # the previous request on this connection may have been a user's
+        response = await handler(request)
+        if response.status < 400 or caller.current_caller() != caller.DAEMON:
+            return response
+
+        now = asyncio.get_running_loop().time()
+        if self.admit_failure(source_of_address(visit.address), now):
+            return response
+
+        request[SKIP_AUDIT_KEY] = True
+        self._warn_once(visit.address)
+        if response.status == Unauthorized.status and _has_credential(request):
+            return _too_many_failures(math.ceil(self._window_end - now))
+        return response
+
+    def _warn_once(self, address: str) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning("too many failed sign-ins at the dashboard's domain, not auditing all", address=address)
+
+
+class ProviderQueue:
+    """Lets each source redeem one code at a time, with a pause after a failure. Only the provider knows whether a code is valid."""
+
+    def __init__(self) -> None:
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # of sources with an open request
+
+    @asynccontextmanager
+    async def take_turn(self, request: web.Request, address: str) -> AsyncIterator[None]:
+        lock = self._locks.setdefault(source_of_address(address), asyncio.Lock())
+        async with http.interrupt_on_disconnect(request):
+            await lock.acquire()
+        try:
+            yield
+        except ShoalError:
+            await asyncio.sleep(PROVIDER_FAILURE_PAUSE)
+            raise
+        finally:
+            lock.release()
+
+
+def _has_credential(request: web.Request) -> bool:
+    return bool(
+        tickets.bearer_token(request) or tickets.ticket_key_from_request(request) or request.path == SIGN_IN_PATH
+    )
+
+
+def _too_many_failures(retry_after: int) -> web.Response:
+    message = "too many failed sign-ins: this credential is invalid or has expired too. A valid one is still accepted"
+    response = http.json_response({"message": message}, 429)
+    response.headers[ERROR_CODE_HEADER] = str(ErrorCode.TOO_MANY_FAILED_SIGN_INS)
+    response.headers["Retry-After"] = str(retry_after)
+    response.force_close()
+    return response
