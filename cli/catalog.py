@@ -215,6 +215,14 @@ CLUSTER_API = {
     "disable": CommandEntry("cli.commands.cluster.api:disable", "Stop serving the TCP API"),
 }
 
+_CD = "cli.commands.cluster.dashboard"
+CLUSTER_DASHBOARD = {
+    "enable": CommandEntry(f"{_CD}:enable", "Serve the dashboard at a public hostname"),
+    "disable": CommandEntry(f"{_CD}:disable", "Stop serving the dashboard at its hostname"),
+    "status": CommandEntry(f"{_CD}:status", "Show the dashboard's URL, certificate and problems"),
+    "replace-key": CommandEntry(f"{_CD}:replace_key", "Replace the key of the dashboard's certificate"),
+}
+
 CLUSTER = {
     "create": CommandEntry("cli.commands.cluster.hosts:create", "Install Shoal on servers over SSH and form a cluster"),
     "add": CommandEntry(
@@ -228,6 +236,7 @@ CLUSTER = {
         "cli.commands.cluster.take_over:take_over", "Make the survivor of two servers a working cluster"
     ),
     "api": CommandEntry(CLUSTER_API, "Manage the TCP API"),
+    "dashboard": CommandEntry(CLUSTER_DASHBOARD, "Manage the dashboard's domain"),
     "backup": CommandEntry("cli.commands.cluster.backup:backup", "Back up the cluster's state and keys to a file"),
     "backup-schedule": CommandEntry(
         _with_aliases(CLUSTER_BACKUP_SCHEDULE, remove="rm"), "Manage scheduled backups of the cluster"

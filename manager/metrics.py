@@ -149,7 +149,7 @@ class MetricsEndpoint:
         page.add_gauges("node_down", "1 for each node that is down; absent for other nodes", "node", down)
         certificates = select_for_metrics(view, view.all(WebCertificate))
         in_use = (obj for obj in certificates if obj.chain and names_in_use(view, obj))
-        expiries = {obj.spec.name: obj.not_after.timestamp() for obj in in_use}
+        expiries = {obj.spec.names[0]: obj.not_after.timestamp() for obj in in_use}
         page.add_gauges(
             "web_certificate_not_after_seconds", "Expiry time of the web certificate, in Unix seconds", "name", expiries
         )

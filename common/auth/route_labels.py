@@ -14,6 +14,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/build": "build images",
     "/checkup": "check the nodes",
     "/commit": "commit containers",
+    "/dashboard": "manage the dashboard's domain",
     "/distribution": "inspect images in registries",
     "/directories": "inspect the node's files",
     "/doctor": "repair the nodes",
@@ -83,8 +84,8 @@ _LABELS_BY_SEGMENT = {  # for final segments that are not a suitable verb
 
 def describe_endpoint(method: str, path: str) -> str:
     """Describe what an endpoint does. `path` is a route pattern such as `/services/{id}/update`."""
-    for prefix in _PREFIXES:
-        path = path.removeprefix(prefix)
+    prefix = next((each for each in _PREFIXES if path.startswith(each)), "")
+    path = path.removeprefix(prefix)
     for start, description in _LABELS_BY_PREFIX.items():
         if path.startswith(start):
             return description

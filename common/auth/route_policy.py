@@ -166,6 +166,7 @@ GET    /shoal/v1/cluster/audit                                           manager
 DELETE /shoal/v1/cluster/dashboard                                       managers
 GET    /shoal/v1/cluster/dashboard                   deploy view         managers
 POST   /shoal/v1/cluster/dashboard                                       managers
+POST   /shoal/v1/cluster/dashboard/replace-key                           managers
 GET    /shoal/v1/cluster/encryption                                      managers
 POST   /shoal/v1/cluster/encryption                                      managers
 GET    /shoal/v1/cluster/balance                                         managers

@@ -130,7 +130,7 @@ class Certificate(Spec, frozen=True, kw_only=True):
 
 
 class WebCertificateSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """Lists the hostnames of one certificate. `name` is the first of them."""
+    """Lists the hostnames of one certificate. `name` is the first of them, with a prefix for the dashboard's certificate."""
 
     name: str = ""
     names: list[str] = []

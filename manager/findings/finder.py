@@ -17,6 +17,7 @@ from common.web.service_routes import explicit_web_routes
 from manager.context import Context
 from manager.findings.advice import advice_findings
 from manager.findings.cluster import cluster_findings
+from manager.findings.dashboard_domain import dashboard_domain_findings
 from manager.findings.disks import full_disk_findings
 from manager.findings.expiry import UnsealSecret
 from manager.findings.finding import Finding, SubjectType
@@ -32,6 +33,7 @@ from manager.state.stack_policy import (
     owner_policy,
     select_for_cluster_status,
 )
+from manager.state.web.dashboard_domain import get_dashboard_domain
 from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
 
@@ -46,6 +48,7 @@ class Finder:
         self, view: StoreView, hostnames: HostnameChecker | None, unseal: UnsealSecret, *, uses_raft: bool
     ) -> None:
         self._view = view
+        self._hostnames = hostnames
         self._unseal = unseal
         self._uses_raft = uses_raft
         self._assessor = ServiceAssessor(view, hostnames, unseal)
@@ -76,7 +79,8 @@ class Finder:
         return service_findings(self._view, subject, self.assess(subject), self._unseal)
 
     def check_cluster(self) -> list[Finding]:
-        return [*cluster_findings(self._view, uses_raft=self._uses_raft)]
+        findings = [*cluster_findings(self._view, uses_raft=self._uses_raft)]
+        return [*findings, *dashboard_domain_findings(self._view, self._hostnames)]
 
     def check_all(self) -> list[Finding]:
         """Return the findings that affect the cluster's status."""
@@ -101,8 +105,10 @@ class Finder:
 
     @cached_property
     def _has_routes(self) -> bool:
-        """Whether a service that affects the cluster's status has a route."""
+        """Whether the dashboard, or a service that affects the cluster's status, has a route."""
         view = self._view
+        if get_dashboard_domain(view):
+            return True
         routed = (service for address in view.sizes(Service, "web") for service in view.find(Service, "web", address))
         return any(owner_policy(view, service).affects_cluster_status for service in routed)
 

@@ -103,6 +103,7 @@ class Kind(Enum):
     RECEIVER = KindSpec(SubjectType.CLUSTER, "messages", "messages", ACCOUNTS, "receiver")
     CLUSTER_BACKUP = KindSpec(SubjectType.CLUSTER, "backups", "backups", BACKUPS)
     BACKUP_TARGET = KindSpec(SubjectType.CLUSTER, "backups", "backups", BACKUPS, "target")
+    DASHBOARD_DOMAIN = KindSpec(SubjectType.CLUSTER, "dashboard", "web", WEB, "dashboard")
 
     MANAGER_COUNT = KindSpec(SubjectType.CLUSTER, "", "quorum", category=Category.ADVICE)
     VERSIONS = KindSpec(SubjectType.CLUSTER, "", "versions", category=Category.ADVICE)

@@ -12,6 +12,7 @@ from common.model import (
 from common.model.node import NodeCheckFailure
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, select_failed_checks
 from manager.findings.cut_off import cut_off_finding
+from manager.findings.dashboard_domain import downgrade_findings
 from manager.findings.disks import READ_ONLY_REMEDY, disk_findings
 from manager.findings.finding import Category, Finding, Kind
 from manager.findings.overdue import overdue_findings
@@ -103,7 +104,8 @@ def is_unreachable_manager(node: Node) -> bool:
 
 
 def _release_findings(view: StoreView, node: Node) -> Iterator[Finding]:
-    """Report a manager whose release is too old to read the current state."""
+    """Report a node whose release is too old for the dashboard's domain, or a manager that cannot read the current state."""
+    yield from downgrade_findings(view, node)
     if not is_unreachable_manager(node) or node.status.state != "ready":
         return
     if unreadable := describe_unreadable_objects(view, node.description.features):

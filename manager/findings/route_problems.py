@@ -170,10 +170,10 @@ def _acme_errors(
     view: StoreView, route: WebRoute, certificates: Mapping[str, WebCertificate | None]
 ) -> Iterator[tuple[str, bool]]:
     """Yield (error, whether the first order is pending) for the route's host, then for `redirect_from` hostnames that differ."""
-    if host_error := _acme_error(view, certificates[route.host]) if certificates else "":
+    if host_error := describe_certificate_problem(view, certificates[route.host]) if certificates else "":
         yield host_error, _is_pending(view, certificates[route.host])
     for host, certificate in certificates.items():
-        if (error := _acme_error(view, certificate)) not in ("", host_error):
+        if (error := describe_certificate_problem(view, certificate)) not in ("", host_error):
             yield f"{display_hostname(host)}: {error}", _is_pending(view, certificate)
     if not certificates:  # ACME is used only if the route's own host is public
         for host in acme_hostnames(replace(route, host=name, redirect_from=[]) for name in route.redirect_from):
@@ -194,7 +194,7 @@ def _is_pending(view: StoreView, certificate: WebCertificate | None) -> bool:
     return certificate is None or not (certificate.chain or certificate.error)
 
 
-def _acme_error(view: StoreView, certificate: WebCertificate | None) -> str:
+def describe_certificate_problem(view: StoreView, certificate: WebCertificate | None) -> str:
     if wait := _describe_budget_wait(view, certificate):
         return wait
     if certificate is None:

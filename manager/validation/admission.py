@@ -57,6 +57,7 @@ from manager.validation.confinement import (
     check_stack_access,
     check_stack_prefix,
 )
+from manager.validation.dashboard_domain import check_dashboard_ports_unclaimed
 from manager.validation.data_retention import has_stored_pin, with_retained_data, with_retention_label
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
@@ -130,6 +131,7 @@ def _admit_spec(
     check_references(visible, spec, old)
 
     # 4. Check for conflicts with the cluster state.
+    check_dashboard_ports_unclaimed(view, spec, old)
     check_published_ports(view, spec, service_id)
     check_web_routes_unclaimed(view, spec, old, service_id)
     check_ignored_settings(view, spec, old)

@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from ipaddress import ip_network
+from itertools import chain
+from typing import NamedTuple
 
-from common.errors import InvalidArgument
+from common.errors import Conflict, InvalidArgument
+from common.model import Node, Service, ServiceSpec, Task
+from common.model.feature_gates import DASHBOARD_DOMAIN
 from common.notation.web import normalize_hostname
-from common.web.service_routes import is_private_hostname
+from common.web.service_routes import explicit_web_routes, is_private_hostname, route_hostnames
+from manager.state.lookup import node_name, summarize_names
+from manager.state.web.dashboard_domain import list_dashboard_hostnames, list_protected_ports, list_proxy_ports
+from manager.store.base import StoreView
+from manager.store.indices import claimed_ports, port_key
 
-MAX_ALLOWED_NETWORKS = 256
+
+class ServiceConflict(NamedTuple):
+    service: Service
+    text: str
+    remedy: str
 
 
 def parse_dashboard_hostname(text: str) -> str:
@@ -17,27 +30,94 @@ def parse_dashboard_hostname(text: str) -> str:
     hostname = normalize_hostname(text)
     if not hostname or hostname.startswith("*"):
         raise InvalidArgument(
-            f"invalid hostname {text!r}: use a name such as shoal.example.com, without a scheme, port, path or wildcard"
+            f"invalid hostname {text!r}: use a name such as shoal.example.com, without a scheme, port, path or wildcard",
+            field="Hostname",
         )
     parent, _, top_level = hostname.rpartition(".")
     if not parent or top_level.isdecimal() or is_private_hostname(hostname):
         raise InvalidArgument(
-            f"{hostname} cannot get a public certificate: use a name in a domain that you own, such as shoal.example.com"
+            f"{hostname} cannot get a public certificate: use a name in a domain that you own, such as shoal.example.com",
+            field="Hostname",
         )
     return hostname
 
 
 def parse_allow_list(networks: Sequence[str]) -> list[str]:
     """Return the networks in CIDR notation, without duplicates. Raises InvalidArgument."""
-    if len(networks) > MAX_ALLOWED_NETWORKS:
-        raise InvalidArgument(f"the allow list has more than {MAX_ALLOWED_NETWORKS} entries: use larger networks")
     return list(dict.fromkeys(map(_parse_network, networks)))
 
 
 def _parse_network(text: str) -> str:
-    try:
-        return str(ip_network(text.strip()))
-    except ValueError:
-        raise InvalidArgument(
-            f"invalid network {text!r}: use an address, or a network without host bits such as 203.0.113.0/24"
-        ) from None
+    if "%" not in text:  # an IPv6 scope can hold any text
+        with suppress(ValueError):
+            return str(ip_network(text.strip()))
+    raise InvalidArgument(
+        f"invalid network {text!r}: use an address, or a network without host bits such as 203.0.113.0/24",
+        field="Allow",
+    )
+
+
+def check_domain_available(view: StoreView, hostname: str) -> None:
+    """Raise Conflict if a node or a service could receive the requests for this hostname."""
+    if older := sorted(node_name(node) for node in view.all(Node) if _may_be_older(node)):
+        raise Conflict(
+            f"the dashboard's domain needs all nodes upgraded, but {summarize_names(older)} did not report this "
+            "release: run `shoal cluster upgrade`, or remove lost nodes with `shoal node rm`"
+        )
+    for conflict in chain(find_service_conflicts(view, hostname), _find_task_conflicts(view)):
+        raise Conflict(
+            f"cannot serve the dashboard at {hostname}, because {conflict.text}: {conflict.remedy}",
+            ("service", conflict.service.id),
+        )
+
+
+def _may_be_older(node: Node) -> bool:
+    """A node that has joined has a hostname, but no features until its first report."""
+    return bool(node.description.hostname) and DASHBOARD_DOMAIN not in node.description.features
+
+
+def find_service_conflicts(view: StoreView, hostname: str) -> Iterator[ServiceConflict]:
+    """Yield the services that have the hostname or a proxy port. A wildcard is no conflict, because the exact name wins."""
+    for service in (*view.find(Service, "host", hostname), *view.find(Service, "redirect", hostname)):
+        text = f"service {service.spec.name} has a route for that hostname"
+        yield ServiceConflict(service, text, "remove the route, or give the dashboard another hostname")
+
+    for port in list_proxy_ports(view):
+        for service in view.find(Service, "port", f"{port}/tcp"):
+            text = f"service {service.spec.name} publishes the proxy's port {port}"
+            yield ServiceConflict(service, text, "give it a route or another port instead")
+
+
+def _find_task_conflicts(view: StoreView) -> Iterator[ServiceConflict]:
+    """Yield the services whose tasks keep a proxy port from an earlier spec, as they do while an update is paused."""
+    keys = {f"{port}/tcp" for port in list_proxy_ports(view)}
+    for task in view.all(Task):
+        held = [port for port in task.endpoint_ports if port.publish_mode == "host" and port_key(port) in keys]
+        if held and not task.status.state.terminal and (service := view.get(Service, task.service_id)):
+            text = f"a task of service {service.spec.name} still publishes the proxy's port {held[0].published_port}"
+            yield ServiceConflict(service, text, "finish its update, or remove the service")
+
+
+def check_dashboard_hostname_unclaimed(view: StoreView, spec: ServiceSpec) -> None:
+    """Raise InvalidArgument if a route of `spec` serves or redirects the dashboard's hostname."""
+    for hostname in list_dashboard_hostnames(view):
+        if hostname in route_hostnames(explicit_web_routes(spec)):
+            raise InvalidArgument(f"hostname {hostname} is reserved for the dashboard: choose another hostname")
+
+
+def check_dashboard_ports_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
+    """Raise InvalidArgument if `spec` publishes a proxy port that `old` did not publish in the same mode."""
+    added = {key for key, _ in _list_port_claims(spec) - _list_port_claims(old)}
+    if not added:
+        return
+    for port in list_protected_ports(view):
+        if f"{port}/tcp" in added:
+            raise InvalidArgument(
+                f"port '{port}/tcp' is already in use by the proxy for the dashboard's domain: "
+                "give this service a route (--web, or x-shoal.web), or publish another port"
+            )
+
+
+def _list_port_claims(spec: ServiceSpec) -> set[tuple[str, str]]:
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec else []
+    return {(port_key(port), port.publish_mode) for port in claimed_ports(ports)}

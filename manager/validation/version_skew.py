@@ -25,6 +25,7 @@ from common.model import (
 )
 from common.model.feature_gates import (
     BASELINE_FEATURES,
+    DASHBOARD_DOMAIN,
     ENV_FILES,
     GIT_LOGINS,
     HEALTH_URL,
@@ -43,6 +44,7 @@ from common.reasons import ErrorCode
 from common.version import NODE_VERSION, describe_unsupported_release
 from manager.state.lookup import summarize_names
 from manager.state.volumes.volume_restores import active_restores
+from manager.state.web.dashboard_domain import list_dashboard_hostnames
 from manager.store.base import CommitEvent, StoreView
 
 
@@ -110,6 +112,15 @@ def check_new_node_features(view: StoreView, hostname: str, features: Collection
     check_release_supported(hostname, features)
     if PREVIEWS not in features and (groups := describe_objects(view, [PreviewGroup])):
         raise Conflict(f"node {hostname} runs an older release that does not support {groups}: upgrade it first")
+    if DASHBOARD_DOMAIN not in features and (domain := describe_dashboard_domain(view)):
+        raise Conflict(f"node {hostname} runs an older release that does not support {domain}: upgrade it first")
+
+
+def describe_dashboard_domain(view: StoreView) -> str:
+    """Describe the domain, or return "" once it is disabled and its key is deleted."""
+    certified = {each.spec.names[0] for each in view.all(WebCertificate) if each.dashboard_domain_id}
+    names = sorted(list_dashboard_hostnames(view) | certified)
+    return f"the dashboard's domain ({summarize_names(names)})" if names else ""
 
 
 def describe_unreadable_objects(view: StoreView, features: Collection[str]) -> str:
@@ -135,6 +146,8 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
         parts.append(f"services in maintenance ({summarize_names(names)})")
     if HEALTH_URL not in features and any(cluster.web.health_port for cluster in view.all(Cluster)):
         parts.append("health ports")
+    if DASHBOARD_DOMAIN not in features and (domain := describe_dashboard_domain(view)):
+        parts.append(domain)
     parts += _describe_ignored_heartbeats(view, features)
     parts += _describe_ignored_follow_users(view, features)
     parts += _describe_ignored_git_logins(view, features)

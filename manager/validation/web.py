@@ -8,8 +8,7 @@ from urllib.parse import urlsplit
 
 from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument
-from common.model import Node, Service, ServiceSpec, WebRoute
-from common.model.web import ProxyListenConfig
+from common.model import Service, ServiceSpec, WebRoute
 from common.specs.route_checks import check_web_route
 from common.web.service_routes import (
     closed_traefik_paths,
@@ -20,7 +19,9 @@ from common.web.service_routes import (
 )
 from manager.state.lookup import redact_if_hidden
 from manager.state.previews.previews import find_group_of_stack
+from manager.state.web.dashboard_domain import list_proxy_ports
 from manager.store.base import StoreView
+from manager.validation.dashboard_domain import check_dashboard_hostname_unclaimed
 
 _EXCLUSIVE, _WEIGHTED = "exclusive", "weighted"
 _CLOSED = "closed"  # by a Traefik router that is not supported
@@ -44,10 +45,11 @@ def check_routes(spec: ServiceSpec) -> None:
 
 
 def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceSpec, service_id: str) -> None:
-    """Raise InvalidArgument if `spec` claims another service's address and the two services cannot share it.
+    """Raise InvalidArgument if `spec` claims the dashboard's hostname, or an address that it cannot share with another service.
 
     Claims that `old` already made are not checked, because earlier releases accepted some conflicts.
     """
+    check_dashboard_hostname_unclaimed(view, spec)
     held = _claimed_addresses(old)
     claims_of: dict[str, dict[str, str]] = {}  # by service ID
     for address, sharing_key in _claimed_addresses(spec).items():
@@ -107,8 +109,7 @@ def check_proxy_port_conflict(view: StoreView, ports: Collection[str], spec: Ser
     """
     if not ports:
         return
-    proxy_ports = {port for node in view.all(Node) for port in node.description.proxy_listen.ports}
-    keys = (f"{number}/tcp" for number in sorted(proxy_ports or ProxyListenConfig().ports))
+    keys = (f"{number}/tcp" for number in list_proxy_ports(view))
     port = next((key for key in keys if key in ports), "")
     if not port:
         return

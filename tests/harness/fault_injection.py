@@ -10,6 +10,7 @@ from common import model
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import SECOND, Node, Service, Stack, Task, TaskState, VolumePlacement, VolumeState, WebRoute
 from common.model.cluster_backups import ClusterBackupPlan
+from common.model.dashboard_domain import DashboardDomain
 from common.model.duty import OverdueDuty
 from common.model.node import ManagerStatus
 from common.model.service import FORBID, CanaryState, JobRun, JobStatus, Schedule
@@ -161,6 +162,9 @@ INJECTIONS: dict[Kind, Callable[[Shop], list[StoredObject]]] = {
         model.ClusterCredentials(id="c", spec=model.ClusterCredentialsSpec(name="registry.example"), error="denied")
     ],
     Kind.RECEIVER: lambda _: [model.Receiver(id="r", spec=model.ReceiverSpec(name="chat"), error="timed out")],
+    Kind.DASHBOARD_DOMAIN: lambda shop: [
+        shop.only(model.Cluster, dashboard_domain=DashboardDomain(hostname=PUBLIC_HOST, id="d"))
+    ],
     Kind.CLUSTER_BACKUP: _fail_cluster_backup,
     Kind.BACKUP_TARGET: lambda _: [
         model.BackupTarget(id="b", spec=model.BackupTargetSpec(name="spare", repository="nodes:removed"))

@@ -88,6 +88,7 @@ class NodeCertificateApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             if role_for_join_token(body.token, build_join_tokens(_cluster_with_ca(view), self._context.vault)) != role:
                 raise Forbidden("the join token has been rotated: get the new one with `shoal swarm join-token`")
+            check_new_node_features(view, body.hostname, body.features)  # the settings may have changed meanwhile
             return [PutObject(replace(node, certified_until=_certificate_expiry(response)))], None
 
         audit.set_audit_action("join by a token")

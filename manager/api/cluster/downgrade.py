@@ -12,7 +12,7 @@ from common.model import SlotPin, Stack, VolumePlacement
 from common.responses.cluster import DowngradeJson
 from manager.api.base import Endpoints
 from manager.store.base import Change, DeleteObject, StoreView
-from manager.validation.version_skew import GATED_KINDS, describe_objects
+from manager.validation.version_skew import GATED_KINDS, describe_dashboard_domain, describe_objects
 
 PATH = "/shoal/v1/cluster/forget"
 _NONESSENTIAL_KINDS: tuple[type[Any], ...] = (Stack, VolumePlacement, SlotPin)
@@ -34,6 +34,6 @@ def _downgrade_changes(view: StoreView) -> tuple[Sequence[Change], DowngradeJson
     other_kinds = [gated.kind for gated in GATED_KINDS if gated.kind not in _NONESSENTIAL_KINDS]
     response: DowngradeJson = {
         "Forgotten": describe_objects(view, _NONESSENTIAL_KINDS),
-        "Left": describe_objects(view, other_kinds),
+        "Left": " and ".join(filter(None, (describe_objects(view, other_kinds), describe_dashboard_domain(view)))),
     }
     return [DeleteObject(record) for kind in _NONESSENTIAL_KINDS for record in view.all(kind)], response

@@ -58,6 +58,7 @@ from manager.state.status.interruptions import find_last_interruption
 from manager.state.status.request_failures import is_checking_requests
 from manager.state.volumes.volume_lineage import has_current_replica
 from manager.state.volumes.volumes import find_volume_placement, last_backup_time, mounted_volume_names
+from manager.state.web.dashboard_domain import list_dashboard_hostnames
 from manager.state.web.maintenance import list_maintenance_routes
 from manager.store.base import StoreView
 
@@ -73,6 +74,8 @@ class StatusApi(Endpoints):
         """Return the status of `stack`, or of everything that the caller may see. `requests=1` adds the nodes' request counts."""
         stack_name = request.query.get("stack", "")
         hostnames = public_hostnames(_select_services(self._context.view, stack_name))
+        if not stack_name:
+            hostnames |= list_dashboard_hostnames(self._context.store.view())
         store_failure, _ = await asyncio.gather(
             check_store(self._context), self._context.hostname_checker.refresh(self._context.store.view(), hostnames)
         )

@@ -22,6 +22,7 @@ from manager.state.lookup import node_name, summarize_names
 from manager.state.stack_policy import (
     select_for_cluster_status,
 )
+from manager.state.web.dashboard_domain import list_dashboard_hostnames
 from manager.state.web.web_certificates import get_web_config
 from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
@@ -35,7 +36,8 @@ async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: Host
     services = select_for_cluster_status(view, services_with_routes(view))
     routes = [route for service in services for route in explicit_web_routes(service.spec)]
     deferred = {host for route in routes for host in list_deferred_hostnames(view, route)}
-    hosts = public_hostnames(services) - deferred
+    dashboard_hosts = list_dashboard_hostnames(view)
+    hosts = (public_hostnames(services) - deferred) | dashboard_hosts
     if not hosts:
         return []
     prober = ProxyProber.from_view(view)
@@ -43,7 +45,7 @@ async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: Host
     checks += [
         _check_proxy_ports(node, prober) for node in nodes if node.status.addr and not node.description.proxy_error
     ]
-    if acme_hostnames(routes):
+    if dashboard_hosts or acme_hostnames(routes):
         checks.append(check_acme_ca(get_web_config(view)))
     return [finding for findings in await asyncio.gather(*checks) for finding in findings]
 

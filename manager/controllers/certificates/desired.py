@@ -100,7 +100,9 @@ def _reconcile_dashboard_certificate(view: StoreView) -> Iterator[Change]:
     domain = get_dashboard_domain(view)
     current = find_dashboard_certificate(view)
     if domain and current is None:
-        yield PutObject(replace(_new_certificate([domain.hostname]), dashboard_domain_id=domain.id))
+        # Names are unique in the store, and a route's certificate for this hostname may still exist.
+        spec = WebCertificateSpec(name=f"dashboard-{domain.id}.{domain.hostname}", names=[domain.hostname])
+        yield PutObject(WebCertificate(id=random_object_id(), spec=spec, dashboard_domain_id=domain.id))
 
     for certificate in view.all(WebCertificate):
         is_retired = certificate.dashboard_domain_id and not names_in_use(view, certificate)

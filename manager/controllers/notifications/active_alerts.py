@@ -32,6 +32,7 @@ from manager.findings.nodes import probe_findings, select_probed_failures
 from manager.findings.verdict import public_hostnames
 from manager.state.lookup import node_name
 from manager.state.services.health import HEALTHY
+from manager.state.web.dashboard_domain import list_dashboard_hostnames
 from manager.store.base import ObjectChange, StoreView
 from manager.store.retry import update_object
 
@@ -100,7 +101,7 @@ class AlertTracker:
         """Reevaluate the routed services, because DNS records and proxies can fail without a change to the service."""
         view = self._context.store.view()
         services = [*services_with_routes(view)]
-        await self._context.hostname_checker.refresh(view, public_hostnames(services))
+        await self._context.hostname_checker.refresh(view, public_hostnames(services) | list_dashboard_hostnames(view))
         self._dirty |= dict.fromkeys((Service, service.id) for service in services)
 
     async def _poll_node(self, node: Node, semaphore: asyncio.Semaphore) -> None:

@@ -14,6 +14,7 @@ from common.model import Endpoint, EndpointSpec, Network, PortConfig, Service, V
 from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.state.services.released_ports import find_port_rivals, has_released_ports
 from manager.state.tasks.specs import uses_ingress
+from manager.state.web.dashboard_domain import list_protected_ports
 from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, ports_of_service
 
@@ -113,7 +114,7 @@ def allocate_endpoint(view: StoreView, service: Service, networks: AddressAlloca
         return Endpoint(spec=spec, virtual_ips=vips)
     if _lacks_ports(service.endpoint):
         _check_ports_reclaimable(view, service, networks)
-    ports = _allocate_ports(networks, service, spec)
+    ports = _allocate_ports(view, networks, service, spec)
     networks.reserve_ports(ports)
     return Endpoint(spec=spec, ports=ports, virtual_ips=vips)
 
@@ -170,7 +171,9 @@ def _count_ingress_ports(ports: Iterable[PortConfig]) -> Counter[tuple[str, int]
     return Counter((port.protocol, port.published_port) for port in ports if port.publish_mode == "ingress")
 
 
-def _allocate_ports(networks: AddressAllocatorCache, service: Service, spec: EndpointSpec) -> list[PortConfig]:
+def _allocate_ports(
+    view: StoreView, networks: AddressAllocatorCache, service: Service, spec: EndpointSpec
+) -> list[PortConfig]:
     """Assign port numbers, preferring the requested number, then the previously allocated one, then a free one."""
     if not any(_needs_published_port(port) or _needs_health_port(port) for port in spec.ports):
         return spec.ports
@@ -189,6 +192,7 @@ def _allocate_ports(networks: AddressAllocatorCache, service: Service, spec: End
         _port_identity(p): p.health_port for p in service.endpoint.ports if ("tcp", p.health_port) not in taken
     }
     taken |= {("tcp", number) for number in health_ports.values()}
+    taken |= {("tcp", number) for number in list_protected_ports(view)}
     free = {protocol: _free_ports(taken, protocol) for protocol in {"tcp", *(port.protocol for port in spec.ports)}}
     return [_with_health_port(_with_published_port(port, numbers, free), health_ports, free) for port in spec.ports]
 

@@ -63,6 +63,7 @@ import manager.api.status.summaries
 import manager.api.volumes.volume_choice
 import manager.api.volumes.volume_losses
 import manager.api.volumes.volumes
+import manager.api.web.dashboard_domain
 import manager.auth.ca.external
 import manager.auth.oidc.provider
 import manager.controllers.certificates.account
@@ -509,6 +510,7 @@ API: dict[str, Any] = {
     "join tokens": common.model.node.JoinTokens,
     "store migration request": manager.recovery.migration.endpoints.MigrateStoreRequest,
     "encryption request": manager.api.data_path.encryption.EncryptionRequest,
+    "dashboard domain request": manager.api.web.dashboard_domain.DashboardDomainRequest,
     "rebalance request": manager.api.cluster.balance.RebalanceRequest,
     "job run request": manager.api.services.job_runs.RunJobRequest,
     "stack plan": manager.stacks.plans.plan.DeployPlan,

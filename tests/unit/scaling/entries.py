@@ -96,6 +96,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "IPAMPool.auxiliary_addresses": lambda n: (f"v{n}", ip(n).replace(".16.", ".17.", 1)),
     "CAConfig.external_cas": lambda n: {"Protocol": "cfssl", "URL": f"https://localhost/{n}"},
     "SwarmInitRequest.default_addr_pool": subnet,
+    "DashboardDomainRequest.allow": subnet,
     "WebSettingsRequest.trusted": subnet,
     "CreateUserRequest.web": lambda n: f"v{n}.example.com",
     "UpdateUserRequest.web": lambda n: f"v{n}.example.com",

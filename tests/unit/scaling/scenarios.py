@@ -142,6 +142,7 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
     "ConfigSpec": ({"Name": "conf", "Data": "AAAA"}, _post("/configs/create")),
     "NodeSpec": ({"Role": "manager", "Availability": "active"}, _post(f"/nodes/{NODE}/update", Node)),
     "RunJobRequest": ({}, _post(f"{CLUSTER_API}/services/web/run", after=("/services/create", _JOB))),
+    "DashboardDomainRequest": ({"Hostname": "shoal.example.com"}, _post(f"{CLUSTER_API}/dashboard")),
     "WebSettingsRequest": ({}, _post(f"{CLUSTER_API}/web/settings")),
     "PreviewGroupRequest": ({"Domain": "preview.internal"}, _post(f"{PREVIEW_GROUPS_PATH}/pr")),
     "Target": ({"name": "offsite", "repository": "/backups"}, _post(backup_api.TARGETS_PATH)),

@@ -1,0 +1,87 @@
+"""Finds what keeps the dashboard's domain from working, and who else could pose as it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.model import Node, Service
+from common.model.dashboard_domain import DashboardDomain
+from common.model.feature_gates import DASHBOARD_DOMAIN
+from common.model.web import TLS_PASSTHROUGH
+from common.protocol.checkup import ERROR, UNKNOWN, WARNING
+from common.web.service_routes import covers_hostname, explicit_web_routes
+from manager.findings.finding import Finding, Kind
+from manager.findings.route_problems import describe_certificate_problem
+from manager.state.lookup import node_name
+from manager.state.web.dashboard_domain import find_dashboard_certificate, get_dashboard_domain
+from manager.state.web.web_certificates import list_route_certificates
+from manager.store.base import StoreView
+from manager.validation.dashboard_domain import find_service_conflicts
+from manager.web_dns import HostnameChecker
+
+
+def dashboard_domain_findings(view: StoreView, hostnames: HostnameChecker | None) -> Iterator[Finding]:
+    domain = get_dashboard_domain(view)
+    if domain is None:
+        return
+
+    for conflict in find_service_conflicts(view, domain.hostname):
+        yield _make_finding(domain, ERROR, conflict.text, conflict.remedy)
+
+    problem = hostnames.problems.get(domain.hostname) if hostnames else None
+    if problem and problem.level != UNKNOWN:
+        yield _make_finding(domain, problem.level, problem.text, problem.hint)
+
+    yield from _certificate_findings(view, domain)
+
+
+def _certificate_findings(view: StoreView, domain: DashboardDomain) -> Iterator[Finding]:
+    certificate = find_dashboard_certificate(view)
+    if certificate is None:
+        return
+
+    remedy = f"fix the cause, then retry with `shoal web renew {domain.hostname}`"
+    if certificate.is_deferred:
+        text = "no certificate is ordered until the hostname reaches this development node"
+        yield _make_finding(domain, WARNING, text, remedy)
+    elif (certificate.chain or certificate.error) and (text := describe_certificate_problem(view, certificate)):
+        yield _make_finding(domain, ERROR if certificate.not_after <= view.now else WARNING, text, remedy)
+
+
+def _make_finding(domain: DashboardDomain, level: str, text: str, remedy: str) -> Finding:
+    return Finding(Kind.DASHBOARD_DOMAIN, level, "", f"dashboard at {domain.hostname}: {text}", remedy)
+
+
+def downgrade_findings(view: StoreView, node: Node) -> Iterator[Finding]:
+    """Report a node that was downgraded in place, which no check can refuse."""
+    description = node.description
+    if DASHBOARD_DOMAIN in description.features or not description.engine.engine_version:
+        return
+    if get_dashboard_domain(view) is None:
+        return
+
+    text = f"node {node_name(node)} runs an older release that does not protect the dashboard's domain"
+    remedy = "run `shoal cluster upgrade`"
+    if node.spec.role == "manager":
+        remedy += ", then `shoal cluster dashboard replace-key`, because it may have sent the key to workers"
+    yield Finding(Kind.OUTDATED_MANAGER, ERROR, node_name(node), text, remedy)
+
+
+def list_impersonation_risks(view: StoreView, hostname: str) -> Iterator[str]:
+    """Yield a warning for each party other than the managers that can have a valid certificate for the hostname."""
+    for certificate in list_route_certificates(view):
+        has_expired = certificate.chain and certificate.not_after <= view.now
+        if covers_hostname(certificate.spec.names, hostname) and not has_expired:
+            yield (
+                f"the certificate for {', '.join(certificate.spec.names)} is also valid for {hostname}, and every "
+                "node holds its key: to keep workers from posing as the dashboard, choose another hostname"
+            )
+
+    wildcard = f"*.{hostname.partition('.')[2]}"
+    for service in view.find(Service, "host", wildcard):
+        routes = explicit_web_routes(service.spec)
+        if any(route.host == wildcard and route.tls == TLS_PASSTHROUGH for route in routes):
+            yield (
+                f"service {service.spec.name} terminates TLS for {wildcard}, so browsers can send it requests for "
+                f"{hostname}: unless you trust that service, choose another hostname"
+            )
