@@ -14,6 +14,11 @@ export class ApiError extends Error {
   }
 }
 
+/** Returns whether the server rejected the request's credential, as opposed to being unavailable. */
+export function isUnauthorized(error: unknown): boolean {
+  return error instanceof ApiError && (error.status === 401 || error.code === "too_many_failed_sign_ins");
+}
+
 /** Incremented whenever the server responds that a login is required. */
 export const unauthorizedCount = signal(0);
 
@@ -28,10 +33,10 @@ async function readErrorMessage(response: Response): Promise<string> {
   return `The server responded with status ${response.status} (${response.statusText || "no reason given"}).`;
 }
 
-/** Sends a request like `fetch` and adds the Authorization header. */
+/** Sends a request like `fetch` and adds the session's Authorization header, unless it has one. */
 export async function request(path: string, options: RequestInit = {}): Promise<Response> {
   const headers = new Headers(options.headers);
-  if (authorizationHeader()) headers.set("Authorization", authorizationHeader());
+  if (authorizationHeader() && !headers.has("Authorization")) headers.set("Authorization", authorizationHeader());
   let response: Response;
   try {
     response = await fetch(path, { ...options, headers });
@@ -40,10 +45,11 @@ export async function request(path: string, options: RequestInit = {}): Promise<
     throw new ApiError("Cannot reach the server. Check that it is running and reachable from this browser.", 0);
   }
   if (response.ok) return response;
-  if (response.status === 401) unauthorizedCount.value++;
   const code = response.headers.get("Shoal-Error-Code") ?? undefined;
   const field = response.headers.get("Shoal-Error-Field") ?? "";
-  throw new ApiError(await readErrorMessage(response), response.status, code, field);
+  const error = new ApiError(await readErrorMessage(response), response.status, code, field);
+  if (isUnauthorized(error)) unauthorizedCount.value++;
+  throw error;
 }
 
 export async function getJson<T>(path: string, signal?: AbortSignal): Promise<T> {

@@ -1,9 +1,9 @@
 /** The current session: `undefined` while loading, `null` if a login is required. */
 import { effect, signal } from "@preact/signals";
-import { ApiError, getJson, unauthorizedCount, sendJson } from "./api";
+import { getJson, isUnauthorized, request, sendJson, unauthorizedCount } from "./api";
 import { finishOidcLogin } from "./login/oidc";
 import { pageUrl, currentLocation, replaceUrl } from "./router";
-import { storeToken } from "./token";
+import { authorizationHeader, forgetToken, storeToken, watchOtherTabs } from "./token";
 
 export interface Session {
   user: { name: string; role: string; stacks: string[]; previewGroups?: string[]; allowed?: string[] } | null;
@@ -13,15 +13,43 @@ export interface Session {
   login?: boolean; // false under `shoal dashboard`, which has no login or logout
 }
 
+const SESSION_PATH = "/dashboard/session";
+const UNCONFIRMED_LOGOUT_PAGE = "logged-out";
+const LOGOUT_TIMEOUT_MS = 15_000;
+
 export const session = signal<Session | null | undefined>(undefined);
 export const sessionError = signal(""); // error from loading the session
-export const oidcError = signal(""); // error from the OpenID Connect login
+export const loginNotice = signal(""); // why the login form is shown, if the user does not expect it
 
 /** Returns the hostname at which the user's machine reaches the cluster. */
 export const clusterHost = (): string => session.value?.host ?? location.hostname;
 
+let hasEndedSession = false;
+let isConfirmingSession = false;
+
+/** Shows the login form only if the session itself is rejected. Status 401 can also come from a registry or a ticket. */
+async function confirmSession(): Promise<void> {
+  if (isConfirmingSession || !session.peek()) return;
+  isConfirmingSession = true;
+  try {
+    await request(SESSION_PATH);
+  } catch (error) {
+    if (isUnauthorized(error)) {
+      hasEndedSession = true;
+      loginNotice.value = "Your session has ended.";
+      requireLogin();
+    }
+  }
+  isConfirmingSession = false;
+}
+
+function requireLogin(): void {
+  forgetToken();
+  session.value = null;
+}
+
 effect(() => {
-  if (unauthorizedCount.value) session.value = null;
+  if (unauthorizedCount.value) void confirmSession();
 });
 
 /**
@@ -50,19 +78,36 @@ export function canCall(route: string): boolean {
 export async function loadSession(): Promise<void> {
   sessionError.value = "";
   try {
+    reportUnconfirmedLogout();
     await loginFromUrl();
-    session.value = await getJson<Session>("/dashboard/session");
+    await fetchSession();
   } catch (error) {
-    if (error instanceof ApiError && error.status === 401) session.value = null;
+    if (isUnauthorized(error)) session.value = null;
     else sessionError.value = error instanceof Error ? error.message : String(error);
   }
+}
+
+async function fetchSession(): Promise<void> {
+  try {
+    session.value = await getJson<Session>(SESSION_PATH);
+  } catch (error) {
+    if (!isUnauthorized(error)) throw error;
+    requireLogin();
+  }
+}
+
+function reportUnconfirmedLogout(): void {
+  if (currentLocation.value.page !== UNCONFIRMED_LOGOUT_PAGE) return;
+  loginNotice.value =
+    "This browser has forgotten your session, but the cluster did not confirm that it has ended. An admin can revoke it.";
+  replaceUrl(pageUrl(""));
 }
 
 /** Logs in with the ticket in the URL that `shoal dashboard` prints, which is valid for one browser. */
 async function loginFromUrl(): Promise<void> {
   const { page, query } = currentLocation.value;
   if (page !== "enter") return completeOidcLogin();
-  const { token } = await sendJson<{ token: string }>("POST", "/dashboard/session", { ticket: query.get("ticket") });
+  const { token } = await sendJson<{ token: string }>("POST", SESSION_PATH, { ticket: query.get("ticket") });
   storeToken(token, true);
   replaceUrl(pageUrl(""));
 }
@@ -73,7 +118,7 @@ async function completeOidcLogin(): Promise<void> {
     const token = await finishOidcLogin();
     if (token) storeToken(token);
   } catch (error) {
-    oidcError.value = error instanceof Error ? error.message : String(error);
+    loginNotice.value = error instanceof Error ? error.message : String(error);
   }
 }
 
@@ -82,22 +127,30 @@ addEventListener("hashchange", () => {
   if (currentLocation.value.page === "enter") location.reload();
 });
 
-/** Exchanges the user's token for a session token and discards the user's token. */
+// Another tab has logged in or out. The reload discards this tab's data and connections.
+watchOtherTabs(() => {
+  session.value = undefined;
+  location.reload();
+});
+
+/** Exchanges the user's token for a session token. The user's token stays in this function. */
 export async function login(token: string): Promise<void> {
-  storeToken(token);
-  try {
-    const current = await getJson<Session>("/dashboard/session");
-    storeToken((await sendJson<{ token: string }>("POST", "/dashboard/session")).token);
-    session.value = current;
-  } catch (error) {
-    storeToken("");
-    throw error;
-  }
+  const headers = { Authorization: authorizationHeader(token) };
+  const current = (await (await request(SESSION_PATH, { headers })).json()) as Session;
+  const issued = (await (await request(SESSION_PATH, { method: "POST", headers })).json()) as { token: string };
+  storeToken(issued.token);
+  if (hasEndedSession)
+    location.reload(); // the page still holds the data of that session, perhaps of another user
+  else session.value = current;
 }
 
 /** Ends the session and reloads the page, which discards all cached data and open connections. */
 export async function logout(): Promise<void> {
-  await sendJson("DELETE", "/dashboard/session").catch(() => undefined); // the session also expires automatically
-  storeToken("");
+  try {
+    await request(SESSION_PATH, { method: "DELETE", signal: AbortSignal.timeout(LOGOUT_TIMEOUT_MS) });
+  } catch (error) {
+    if (!isUnauthorized(error)) replaceUrl(pageUrl(UNCONFIRMED_LOGOUT_PAGE));
+  }
+  forgetToken();
   location.reload();
 }

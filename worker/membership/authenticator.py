@@ -6,6 +6,7 @@ If the local manager is down or has lost contact with the others, revocations co
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -34,6 +35,7 @@ CACHE_WAIT_TIMEOUT = 5.0  # seconds that a request waits for a starting manager
 STORE_RECOVERY_TIMEOUT = 1.0  # seconds that it waits instead if the store is known to be unavailable
 UPDATE_DELIVERY_DELAY = 0.5  # seconds in which the manager's stream delivers an update that its store has applied
 
+_ACCESS_CHANGE_PATH = re.compile(r"(/v[0-9.]+)?/shoal/v1/cluster/(users|dashboard)(/|$)")
 _decode = msgspec.json.Decoder(users_api.UsersUpdate).decode
 
 
@@ -331,8 +333,14 @@ class UserAuthenticator:
 
     def _abort_revoked_connections(self) -> None:
         for auth, request in self._connections.values():
-            if request.transport is not None and not self._is_still_valid(auth):
+            if request.transport is not None and not self._is_still_valid(auth) and not _may_revoke_itself(request):
                 request.transport.abort()
+
+
+def _may_revoke_itself(request: web.Request) -> bool:
+    """Return whether the request changes access and only awaits its response, which may hold the caller's only new token."""
+    is_received = request.content.is_eof()
+    return is_received and request.method != "GET" and _ACCESS_CHANGE_PATH.match(request.path) is not None
 
 
 def _describe_replacement(kind: str) -> str:

@@ -1,10 +1,11 @@
 import { useEffect, useState } from "preact/hooks";
-import { login, oidcError } from "../session";
+import { login, loginNotice } from "../session";
+import { TokenDialog } from "../users/token";
 import { startOidcLogin, fetchProvider, type OidcProvider } from "./oidc";
 
-/** Renders the login form for `shoald --dashboard`, whose users have a token. */
+/** Renders the login form of a dashboard that the cluster serves. */
 export function Login() {
-  const [error, setError] = useState(oidcError.value);
+  const [error, setError] = useState(loginNotice.value);
   const [provider, setProvider] = useState<OidcProvider>();
   const [busy, setBusy] = useState(false);
   useEffect(() => void fetchProvider().then(setProvider, () => undefined), []); // token login still works if this fails
@@ -18,16 +19,22 @@ export function Login() {
   };
   return (
     <main class="login">
-      <form onSubmit={(event) => void submit(event)}>
+      <form method="post" onSubmit={(event) => void submit(event)}>
         <img src="./icon.svg" width="48" height="48" alt="" />
         <h1>Shoal</h1>
         <label>
           Access token
-          <input name="token" type="password" required autoFocus autocomplete="current-password" />
+          <input name="token" type="password" required autoFocus autocomplete="off" />
         </label>
         <p class="hint">
-          An administrator can create a token with <code>shoal user create</code>. The URL that{" "}
-          <code>shoal dashboard</code> prints works in one browser only. Run the command again to use another.
+          An admin can create a token on the Users page, or with <code>shoal user create</code>.
+          {location.protocol === "http:" && (
+            <>
+              {" "}
+              The URL that <code>shoal dashboard</code> prints works in one browser only. Run the command again to use
+              another.
+            </>
+          )}
         </p>
         {error && <p role="alert">{error}</p>}
         <button class="primary" disabled={busy}>
@@ -42,6 +49,7 @@ export function Login() {
           </button>
         )}
       </form>
+      <TokenDialog />
     </main>
   );
 }

@@ -1,16 +1,38 @@
+import type { ComponentChildren } from "preact";
 import { CopyableText } from "../ui/copyable";
+import { useFetch } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
 import { Loading } from "../ui/loading";
 import { Notice } from "../ui/notice";
 import type { UserSpec } from "./requests";
 import { useRemoteAccess } from "./use-remote-access";
 
+/** Renders the dashboard's URL, the user's new `token` if there is one, and the commands for a client. */
+export function ConnectInstructions({ user, token }: { user: UserSpec; token?: ComponentChildren }) {
+  const [domain] = useFetch<{ IsEnabled: boolean; URL: string }>("/shoal/v1/cluster/dashboard");
+  const canUseDashboard = user.Role !== "metrics";
+  const url = canUseDashboard && domain?.IsEnabled ? domain.URL : "";
+  return (
+    <>
+      {url && <CopyableText label="Dashboard" text={url} />}
+      {token}
+      {url && <p>{user.Name} can open this URL in any browser, and log in with the token.</p>}
+      {canUseDashboard && domain && !url && (
+        <p>To let {user.Name} log in from any browser, set up “Dashboard domain” on this page.</p>
+      )}
+      <ClientInstructions user={user} isOptional={Boolean(url)} />
+    </>
+  );
+}
+
 /** Renders the commands that connect a user's client. They ask for the token, so they are not secret. */
-export function ConnectInstructions({ user }: { user: UserSpec }) {
+function ClientInstructions({ user, isOptional }: { user: UserSpec; isOptional: boolean }) {
   const [access, error] = useRemoteAccess(user.Name);
   if (error) return <Notice tone="warn">Cannot show how to connect a client: {error}</Notice>;
   if (!access) return <Loading />;
   const isListening = access.Managers.some(({ State }) => State === "listening");
+  if (isOptional && !isListening)
+    return <p class="hint">For the command line, a manager must also listen. See “Remote access” on this page.</p>;
   return (
     <>
       {!isListening && (
@@ -21,8 +43,8 @@ export function ConnectInstructions({ user }: { user: UserSpec }) {
       ) : (
         <>
           <p>
-            Have {user.Name} paste these commands into bash or zsh once. They ask for the token, and create a script
-            that runs <code>shoal</code> for this cluster.
+            For the command line, have {user.Name} paste these commands into bash or zsh once. They ask for the token,
+            and create a script that runs <code>shoal</code> for this cluster.
           </p>
           <div class="users-commands">
             <CopyableText label="Connect a client" text={access.ConnectCommands ?? ""} />
@@ -37,9 +59,7 @@ export function ConnectDialog({ user, onClose }: { user: UserSpec; onClose: () =
   return (
     <Dialog title={`Connect as ${user.Name}`} onClose={onClose} wide>
       <ConnectInstructions user={user} />
-      <p class="hint">
-        To replace a lost token, run <code>shoal user renew {user.Name} --token</code>.
-      </p>
+      <p class="hint">If the token is lost, use “Replace token”.</p>
       <div class="actions end">
         <button onClick={onClose}>Close</button>
       </div>

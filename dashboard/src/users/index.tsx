@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { canCall } from "../session";
+import { canCall, session } from "../session";
 import { useFetch } from "../ui/data-hooks";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
@@ -7,9 +7,11 @@ import { Notice } from "../ui/notice";
 import { PageHeader } from "../ui/page-header";
 import { AddUserDialog } from "./add";
 import { ConnectDialog } from "./connect";
-import { UserList } from "./list";
+import { EditUserDialog } from "./edit";
+import { type UserAction, UserList } from "./list";
 import { RemoteAccessSection } from "./remote-access";
 import { RemoveUserDialog } from "./remove";
+import { ReplaceTokenDialog } from "./replace-token";
 import { type IssuedToken, USERS_PATH, type User, type UserSpec } from "./requests";
 import { TokenDialog, unsavedToken } from "./token";
 import "./users.css";
@@ -28,16 +30,16 @@ export default function Users() {
 function UserManagement() {
   const [users, error, reload] = useFetch<User[]>(USERS_PATH);
   const [isAdding, setIsAdding] = useState(false);
-  const [userToConnect, setUserToConnect] = useState<User | null>(null);
-  const [userToRemove, setUserToRemove] = useState<User | null>(null);
-  const showToken = (user: UserSpec, issued: IssuedToken): void => {
+  const [selected, setSelected] = useState<{ action: UserAction; user: User } | null>(null);
+  const ownName = session.value?.user?.name;
+  const closeDialog = (): void => {
     setIsAdding(false);
-    unsavedToken.value = { user, issued };
+    setSelected(null);
     void reload();
   };
-  const closeRemoval = (): void => {
-    setUserToRemove(null);
-    void reload();
+  const showToken = (user: UserSpec, issued: IssuedToken): void => {
+    unsavedToken.value = { user, issued, isOwn: !isAdding && user.Name === ownName };
+    closeDialog();
   };
   return (
     <>
@@ -48,11 +50,15 @@ function UserManagement() {
       </PageHeader>
       {error && <Notice tone="bad">Failed to load users: {error}</Notice>}
       {!error && !users && <Loading />}
-      {users && <UserList users={users} onConnect={setUserToConnect} onRemove={setUserToRemove} />}
+      {users && <UserList users={users} onAction={(action, user) => setSelected({ action, user })} />}
       <RemoteAccessSection />
       {isAdding && <AddUserDialog onCreated={showToken} onClose={() => setIsAdding(false)} />}
-      {userToConnect && <ConnectDialog user={userToConnect.Spec} onClose={() => setUserToConnect(null)} />}
-      {userToRemove && <RemoveUserDialog user={userToRemove} onClose={closeRemoval} />}
+      {selected?.action === "connect" && <ConnectDialog user={selected.user.Spec} onClose={closeDialog} />}
+      {selected?.action === "edit" && <EditUserDialog user={selected.user} onClose={closeDialog} />}
+      {selected?.action === "replace-token" && (
+        <ReplaceTokenDialog user={selected.user} onReplaced={showToken} onClose={closeDialog} />
+      )}
+      {selected?.action === "remove" && <RemoveUserDialog user={selected.user} onClose={closeDialog} />}
       <TokenDialog />
     </>
   );

@@ -23,38 +23,56 @@ function formatGrants({ Spec }: User, names: string[]): string {
   return names.join(", ") || "–";
 }
 
-interface Props {
-  users: User[];
-  onConnect: (user: User) => void;
-  onRemove: (user: User) => void;
+export type UserAction = "connect" | "edit" | "replace-token" | "remove";
+
+type OnAction = (action: UserAction, user: User) => void;
+
+function UserActions({ user, onAction }: { user: User; onAction: OnAction }) {
+  const name = user.Spec.Name;
+  const isEditable = !user.Issuer || user.Spec.Role === "deploy"; // the identity provider decides all but the domains
+  const tokenAction = user.TokenUntil ? "Replace token" : "Create token";
+  return (
+    <div class="actions">
+      {user.TokenUntil && (
+        <button class="small" aria-label={`Connect ${name}`} onClick={() => onAction("connect", user)}>
+          Connect
+        </button>
+      )}
+      {isEditable && (
+        <button class="small" aria-label={`Edit ${name}`} onClick={() => onAction("edit", user)}>
+          Edit
+        </button>
+      )}
+      {!user.Issuer && (
+        <button class="small" aria-label={`${tokenAction} of ${name}`} onClick={() => onAction("replace-token", user)}>
+          {tokenAction}
+        </button>
+      )}
+      <button class="small destructive" aria-label={`Remove ${name}`} onClick={() => onAction("remove", user)}>
+        Remove
+      </button>
+    </div>
+  );
 }
 
-export function UserList({ users, onConnect, onRemove }: Props) {
+export function UserList({ users, onAction }: { users: User[]; onAction: OnAction }) {
   if (!users.length)
     return (
       <EmptyState title="No users">
         Add a user to give a teammate or a CI job access without a login on any node.
       </EmptyState>
     );
-  const renderActions = (user: User) => (
-    <div class="actions">
-      {user.TokenUntil && (
-        <button class="small" aria-label={`Connect ${user.Spec.Name}`} onClick={() => onConnect(user)}>
-          Connect
-        </button>
-      )}
-      <button class="small destructive" aria-label={`Remove ${user.Spec.Name}`} onClick={() => onRemove(user)}>
-        Remove
-      </button>
-    </div>
-  );
   const columns: Column<User>[] = [
     { title: "Name", sortKey: ({ Spec }) => Spec.Name, cell: ({ Spec }) => Spec.Name },
     { title: "Role", sortKey: ({ Spec }) => Spec.Role, cell: ({ Spec }) => Spec.Role, reason: describeUser },
     { title: "Stacks", cell: (user) => formatGrants(user, user.Spec.Stacks), minViewport: "half" },
     { title: "Domains", cell: (user) => formatGrants(user, user.Spec.Web), minViewport: "half" },
     { title: "Token expires", cell: ({ TokenUntil }) => TokenUntil?.slice(0, 10) ?? "–", minViewport: "wide" },
-    { title: "Actions", width: isNarrow.value ? "108px" : "210px", cell: renderActions },
+    {
+      title: "Actions",
+      width: isNarrow.value ? "150px" : "340px",
+      cell: (user) => <UserActions user={user} onAction={onAction} />,
+    },
   ];
   return <Table label="Users" rows={users} rowKey={({ ID }) => ID} columns={columns} />;
 }

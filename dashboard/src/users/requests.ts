@@ -16,6 +16,8 @@ export interface User {
   Spec: UserSpec;
   Issuer?: string; // set for a user of single sign-on
   TokenUntil?: string;
+  NamedTokens?: string[];
+  CertificateUntil?: string;
   CertificateState?: "valid" | "invalid" | "unknown";
 }
 

@@ -5,15 +5,18 @@ import { Dialog } from "../ui/dialog";
 import { ConnectInstructions } from "./connect";
 import type { IssuedToken, UserSpec } from "./requests";
 
-/** A new user's token until the admin has saved it. It outlives the page, so that the Back button does not lose it. */
-export const unsavedToken = signal<{ user: UserSpec; issued: IssuedToken } | null>(null);
+/**
+ * A new token until the admin has saved it. It outlives the page, so that the Back button does not lose it. The admin's
+ * own token also outlives the session, which its replacement ends.
+ */
+export const unsavedToken = signal<{ user: UserSpec; issued: IssuedToken; isOwn: boolean } | null>(null);
 
 function discardToken(): void {
   unsavedToken.value = null;
 }
 
 effect(() => {
-  if (!session.value) discardToken();
+  if (!session.value && !unsavedToken.value?.isOwn) discardToken();
 });
 
 addEventListener("beforeunload", (event) => {
@@ -22,14 +25,15 @@ addEventListener("beforeunload", (event) => {
 
 export function TokenDialog() {
   if (!unsavedToken.value) return null;
-  const { user, issued } = unsavedToken.value;
+  const { user, issued, isOwn } = unsavedToken.value;
+  const token = <CopyableText label="Token" text={issued.Token} />;
   return (
     <Dialog title={`Token for ${user.Name}`} wide>
       <p>
-        This token is shown only once. Send it to {user.Name} securely. It is valid until {issued.Until.slice(0, 10)}.
+        This token is shown only once. {isOwn ? "Save it, and log in with it." : `Send it to ${user.Name} securely.`} It
+        is valid until {issued.Until.slice(0, 10)}.
       </p>
-      <CopyableText label="Token" text={issued.Token} />
-      <ConnectInstructions user={user} />
+      {isOwn ? token : <ConnectInstructions user={user} token={token} />}
       <div class="actions end">
         <button class="primary" onClick={discardToken}>
           I have saved the token
