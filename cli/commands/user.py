@@ -29,6 +29,7 @@ from cli.show.user_notes import describe_remaining_credentials, list_user_notes
 from cli.stack.confirm.announce import announce_remote_target
 
 if TYPE_CHECKING:
+    from common.responses.dashboard_domain import DashboardDomainJson
     from common.responses.nodes import AddressJson
     from common.responses.users import CredentialJson, IssuedCertificateJson, IssuedTokenJson, UserJson
 
@@ -83,6 +84,16 @@ def create(
         raise CliError("--role is required: must be admin, deploy, view or metrics")
     request = {"Name": name, "Role": role, "Stacks": [*stacks], **({"Web": [*web]} if web else {})}
     _issue_credential(session.client, f"/{_USERS_PATH}", request, name, **credential)
+    if credential["token"] and role != "metrics" and (url := _find_dashboard_url(session.client)):
+        echo(f"{name} can log in with this token at {url}", err=True)
+
+
+def _find_dashboard_url(client: DaemonClient) -> str:
+    """Return "" if the dashboard has no domain. The user exists by now, so a failure must not fail the command."""
+    with suppress(CliError):
+        domain: DashboardDomainJson = client.get("/shoal/v1/cluster/dashboard")
+        return domain["URL"]
+    return ""
 
 
 @click.command(cls=ShoalCommand, usage="NAME", examples=["shoal user renew alice", "shoal user renew ci --token"])

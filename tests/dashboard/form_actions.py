@@ -86,6 +86,13 @@ FORM_ACTIONS = {
             FormRequest(f"GET {CLUSTER}/api?user=bob"),
         ],
     ),
+    "edit-user": FormAction(
+        "user update view --role admin",
+        [FormRequest(f"POST {CLUSTER}/users/{{name}}/update", {"Role": "admin"}, "view")],
+    ),
+    "replace-token": FormAction(
+        "user renew view --token", [FormRequest(f"POST {CLUSTER}/users/{{name}}/renew", {}, "view")]
+    ),
     "remove-user": FormAction("user rm view", [FormRequest(f"DELETE {CLUSTER}/users/{{name}}", name="view")]),
     "enable-remote-access": FormAction(
         "cluster api enable", [FormRequest(f"GET {CLUSTER}/api"), FormRequest(f"POST {CLUSTER}/api", {"Port": 2376})]

@@ -166,6 +166,8 @@ def check_cluster_pages(page: Page, role: str) -> None:
     open_titled_page(page, "users", "Users")
     expect_offered(role, "list-users", links_to(page, "users"))
     expect_offered(role, "add-user", button(page, "Add user"))
+    expect_offered(role, "edit-user", button(page, "Edit view"))
+    expect_offered(role, "replace-token", button(page, "Replace token of view"))
     expect_offered(role, "remove-user", button(page, "Remove view"))
     expect_offered(role, "enable-remote-access", page.get_by_role("region", name="Remote access"))
 

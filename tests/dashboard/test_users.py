@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
+from common.protocol.users_api import credential_digest
 from tests.dashboard.live_node import button, open_route
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.wait import until
@@ -132,6 +133,53 @@ def test_new_user_connects_with_the_shown_commands_until_removed(page: Page, sho
 
     run_in_new_shell(shoald, tmp_path, f"SHOAL_HOST={shoald.url} {create_command}")
     assert shoald.call_api(f"{USERS_PATH}/alice")["Spec"] == spec
+
+
+def test_edit_sends_what_the_shown_command_does(page: Page, shoald: Daemon, tmp_path: Path) -> None:
+    before = {"Name": "alice", "Role": "deploy", "Stacks": ["blog", "shop"], "Web": ["*.shop.localhost"]}
+    shoald.call_api(USERS_PATH, "POST", body=before)
+    page.reload()
+    button(page, "Edit alice").click()
+    dialog = page.get_by_role("dialog")
+    expect(button(page, "Save")).to_be_disabled()
+    dialog.get_by_label("Domains").fill("")
+    dialog.get_by_label("Stacks").fill("")
+    expect_rejected_field(page, "Stacks", "at least one stack")
+    dialog.get_by_label("Stacks").fill("shop")
+    expect(dialog).to_contain_text("alice can no longer deploy blog.")
+    command = shown_text(page, "Equivalent command").inner_text()
+    button(page, "Save").click()
+    expect(page.get_by_text("Updated alice.")).to_be_visible()
+    after = before | {"Stacks": ["shop"], "Web": []}
+    assert shoald.call_api(f"{USERS_PATH}/alice")["Spec"] == after
+
+    shoald.call_api(f"{USERS_PATH}/alice/update", "POST", body=before)
+    run_in_new_shell(shoald, tmp_path, f"SHOAL_HOST={shoald.url} {command}")
+    assert shoald.call_api(f"{USERS_PATH}/alice")["Spec"] == after
+
+    button(page, "Edit alice").click()
+    dialog.get_by_label("Role").select_option("view")
+    expect(shown_text(page, "Equivalent command")).to_have_text("shoal user update alice --role view")
+    button(page, "Save").click()
+    expect(page.get_by_role("row", name="alice view")).to_be_visible()
+
+
+def test_replacing_a_token_names_the_credentials_that_stay_valid(page: Page, shoald: Daemon) -> None:
+    shoald.call_api(USERS_PATH, "POST", body={"Name": "ci", "Role": "view"})
+    shoald.call_api(f"{USERS_PATH}/ci/tokens", "POST", body={"Name": "nightly"})
+    page.reload()
+    button(page, "Replace token of ci").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("These credentials stay valid: the token “nightly”.")
+    expect(shown_text(page, "Equivalent command")).to_have_text("shoal user renew ci --token")
+    button(page, "Replace token").click()
+
+    digest = credential_digest(shown_text(page, "Token").inner_text().encode())
+    expect(dialog).to_contain_text("set up “Dashboard domain”")
+    button(page, "I have saved the token").click()
+    unnamed, named = shoald.call_api(f"{USERS_PATH}/ci/tokens")
+    assert digest.hex().startswith(unnamed["ID"])
+    assert named["Name"] == "nightly"
 
 
 def test_remote_access_needs_confirmation_and_reports_a_busy_port(page: Page, shoald: Daemon) -> None:

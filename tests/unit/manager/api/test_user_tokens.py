@@ -5,8 +5,10 @@ from datetime import UTC, datetime, timedelta
 from common.model import Credential, Token, User, UserSpec
 from common.model.user import DASHBOARD
 from manager.state.access.user_credentials import (
+    DOMAIN_SESSION_LIFETIME,
     MAX_TOKENS,
     SESSION_LIFETIME,
+    limit_login_sessions,
     new_dashboard_token,
     prune_login_sessions,
     record_credential_use,
@@ -45,6 +47,21 @@ def test_dashboard_session_does_not_outlive_its_parent_token() -> None:
     assert user.tokens[0].expires_at == expiring.expires_at
     assert record_credential_use(user, {b"page"}, NOW + HOUR / 2).tokens[0].expires_at == expiring.expires_at
     assert revoke_credential(user, b"short", NOW).tokens == []
+
+
+def test_domain_session_lasts_a_week_and_is_not_extended_by_use() -> None:
+    user = with_login_session(USER, new_dashboard_token(LONG_LIVED_TOKEN, b"page", NOW, "scope"), NOW)
+    assert limit_login_sessions(user, NOW) == user
+
+    end = NOW + DOMAIN_SESSION_LIFETIME
+    used = record_credential_use(user, {b"page"}, end - HOUR)
+    assert dashboard_session_digests(prune_login_sessions(used, end - HOUR)) == [b"page"]
+    assert prune_login_sessions(used, end) == USER
+
+
+def test_domain_session_does_not_outlive_its_parent_token() -> None:
+    expiring = Credential(digest=b"short", expires_at=NOW + HOUR)
+    assert new_dashboard_token(expiring, b"page", NOW, "scope").expires_at == expiring.expires_at
 
 
 def test_other_tokens_stay_until_they_are_revoked() -> None:
