@@ -127,7 +127,8 @@ def read_login_allowance(destination: SshDestination) -> int:
 
 def _read_settings(destination: SshDestination) -> dict[str, str]:
     """Return the first word of each setting that applies to the destination, by lowercase name. Those set to `none` are omitted."""
-    command = [_find_ssh(), "-G", *_login_flags(destination), "--", destination.host]
+    # In batch mode, Debian's ssh reports a ServerAliveInterval of 300 that the user has not set.
+    command = [_find_ssh(), "-G", "-oBatchMode=no", *_login_flags(destination), "--", destination.host]
     try:
         output = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False).stdout
     except OSError:

@@ -44,6 +44,8 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("ProxyCommand tunnel %h", ("none", "5", "4"), 120),
         ("ProxyJump bastion\nConnectTimeout 5m", ("300", "5", "4"), 300),
         ("ServerAliveInterval 60", ("10", "60", "3"), 0),
+        ("BatchMode yes", ("10", "5", "4"), 0),
+        ("BatchMode yes\nServerAliveInterval 300", ("10", "300", "3"), 0),
         ("ServerAliveCountMax 100", ("10", "5", "100"), 0),
     ],
 )
