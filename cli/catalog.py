@@ -274,6 +274,13 @@ REGISTRY = {
     "update": CommandEntry(f"{_REG}.space:update", "Set the registry's replication factor"),
 }
 
+STACK_WEBHOOK = {
+    "create": CommandEntry(f"{_STACK}.webhook:create", "Create a webhook, so that a push deploys immediately"),
+    "rm": CommandEntry(f"{_STACK}.webhook:rm", "Remove a stack's webhook"),
+    "rotate": CommandEntry(f"{_STACK}.webhook:rotate", "Replace the secret of a stack's webhook"),
+    "show": CommandEntry(f"{_STACK}.webhook:show", "Show the URL and the last call of a stack's webhook"),
+}
+
 STACK = {
     "builds": CommandEntry(f"{_STACK}.history:builds", "List the builds of a followed repository", ""),
     "config": CommandEntry(f"{_STACK}.deploy:config", "Show a compose file after merging and interpolation"),
@@ -289,6 +296,7 @@ STACK = {
     "services": CommandEntry(f"{_STACK}.manage:services", "List the services of a stack"),
     "strict": CommandEntry(f"{_STACK}.strict:strict", "Make scripts as careful with a stack as a terminal is"),
     "sync": CommandEntry(f"{_STACK}.sync:sync", "Deploy the latest commit of a followed repository now"),
+    "webhook": CommandEntry(_with_aliases(STACK_WEBHOOK, remove="rm"), "Manage the webhook of a followed stack"),
 }
 
 _COMPOSE = "cli.commands.compose"

@@ -38,6 +38,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/stacks/{name}/files": "send project files",
     "/stacks/{name}/follow/name": "configure stacks to follow repositories",
     "/stacks/{name}/follow/settings": "configure stacks to follow repositories",
+    "/stacks/{name}/follow/webhook": "manage the webhooks of stacks",
     "/stacks/{name}/images": "build images",
     "/stacks/{name}/paths": "view how project paths are deployed",
     "/stacks/{name}/platforms": "build images",

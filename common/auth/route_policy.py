@@ -229,6 +229,10 @@ DELETE /shoal/v1/cluster/stacks/{name}/follow                            manager
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow/name                       managers
 POST   /shoal/v1/cluster/stacks/{name}/follow/settings                   managers
+DELETE /shoal/v1/cluster/stacks/{name}/follow/webhook                    managers
+GET    /shoal/v1/cluster/stacks/{name}/follow/webhook                    managers
+POST   /shoal/v1/cluster/stacks/{name}/follow/webhook                    managers
+POST   /shoal/v1/cluster/stacks/{name}/follow/webhook/rotate             managers
 GET    /shoal/v1/cluster/stacks/{name}/images        deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/images        deploy              managers
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers

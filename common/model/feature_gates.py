@@ -80,6 +80,7 @@ STRICT_STACKS = (
     "strict stacks"  # an older manager would drop `StackVariables.is_strict` and `StackBuild.confirmed_commit`
 )
 GIT_LOGINS = "Git logins"  # an older manager would drop `Stack.sealed_login`
+STACK_WEBHOOKS = "stack webhooks"  # an older manager would drop `Stack.webhook_secret`
 SIDECARS = "sidecar groups"  # an older manager would separate them, and an older node would not order their stops
 HEARTBEAT_RECEIVERS = "heartbeat receivers"  # an older leader would post alerts to the URL, and send no heartbeats
 RESTORE_RESERVE = "restore reserve"  # an older manager would drop `VolumeRestore.use_reserve`
@@ -103,6 +104,7 @@ SUPPORTED_FEATURES = [
     EMPTY_ENV_FILES,
     STACK_BUILDS,
     GIT_LOGINS,
+    STACK_WEBHOOKS,
     REPOSITORY_REPORTS,
     FILE_GENERATIONS,
     FILES_SUBPATHS,

@@ -57,8 +57,14 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
     model.Task: StoredKind(label="tasks"),
     model.Stack: StoredKind(
         label="stacks",
-        audited=("revisions", "follow", "sync_requests"),
-        encrypted=("revisions.templates", "revisions.service_files.template", "builds.log", "sealed_login"),
+        audited=("revisions", "follow", "webhook_secret", "sync_requests"),
+        encrypted=(
+            "revisions.templates",
+            "revisions.service_files.template",
+            "builds.log",
+            "sealed_login",
+            "webhook_secret",
+        ),
         pull_credentials=("credentials",),
     ),
     model.StackVariables: StoredKind(

@@ -363,6 +363,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `contents`, `credentials`: their secret and config data, and registry credentials, encrypted by the Vault.
     - `follow`: the GitOps source, if any. `commit` is the last deployed commit, and `known_hosts` holds SSH host keys.
     - `sealed_login`: the encrypted user name of the source's URL (manager/stacks/gitops/logins.py).
+    - `webhook_secret` (encrypted), `webhook_called_at`, `has_webhook_call`: see manager/stacks/gitops/webhook.py.
     - `builds`: those of the latest commits, oldest first. `sync_error` is the error of the last poll.
     - `sync_requests`, `syncs_served`: how many polls users have requested, and how many of those have finished.
     - `files`: the generation of each project volume, by name (manager/state/stacks/path_files.py).
@@ -401,6 +402,9 @@ class Stack(Object, frozen=True, kw_only=True):
     projects: list[StackProject] = []
     ended_jobs: list[str] = []
     checked_paths: dict[str, bool] = {}
+    webhook_secret: bytes = b""
+    webhook_called_at: datetime | None = None
+    has_webhook_call: bool = False
 
     @property
     def current_revision(self) -> Revision:

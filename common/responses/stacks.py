@@ -173,6 +173,21 @@ class FollowedProjectJson(FollowedNameJson, FollowedFilesJson):
     ProjectError: str  # the repository was fetched, but its project cannot be read
 
 
+class WebhookJson(TypedDict):
+    """Describes the response of GET /cluster/stacks/{name}/follow/webhook. `URL` is "" while the dashboard has no domain."""
+
+    Exists: bool
+    URL: str
+    CalledAt: Timestamp | None
+
+
+class WebhookSecretJson(TypedDict):
+    """Describes the response that creates a webhook, or replaces its secret."""
+
+    URL: str
+    Secret: str
+
+
 class StrictJson(TypedDict):
     """Describes the response of GET /cluster/stacks/{name}/strict."""
 

@@ -42,6 +42,7 @@ from manager.api.stacks.stack_variables import StackVariablesApi
 from manager.api.stacks.stacks import StacksApi
 from manager.api.stacks.strict import StrictStacksApi
 from manager.api.stacks.synced_files import SyncedFilesApi
+from manager.api.stacks.webhooks import StackWebhooksApi
 from manager.api.status.doctor import DoctorApi, NetworkDoctorApi
 from manager.api.status.events import EventsApi
 from manager.api.status.status import StatusApi
@@ -82,6 +83,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         StackBuildsApi,
         StackRemovalApi,
         StackVariablesApi,
+        StackWebhooksApi,
         StrictStacksApi,
         PreviewsApi,
         PreviewGroupsApi,

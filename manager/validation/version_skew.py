@@ -36,6 +36,7 @@ from common.model.feature_gates import (
     SIDECARS,
     STACK_BUILDS,
     STACK_VARIABLES,
+    STACK_WEBHOOKS,
     STRICT_STACKS,
     VARIABLE_REFERENCES,
 )
@@ -151,6 +152,7 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
     parts += _describe_ignored_heartbeats(view, features)
     parts += _describe_ignored_follow_users(view, features)
     parts += _describe_ignored_git_logins(view, features)
+    parts += _describe_ignored_webhooks(view, features)
     parts += _describe_ignored_env_files(view, features)
     parts += _describe_ignored_references(view, features)
     parts += _describe_ignored_strict_stacks(view, features)
@@ -189,6 +191,13 @@ def _describe_ignored_git_logins(view: StoreView, features: Collection[str]) -> 
         return []
     names = [stack.spec.name for stack in view.all(Stack) if stack.sealed_login]
     return [f"user names in Git URLs ({summarize_names(names)})"] if names else []
+
+
+def _describe_ignored_webhooks(view: StoreView, features: Collection[str]) -> list[str]:
+    if STACK_WEBHOOKS in features:
+        return []
+    names = [stack.spec.name for stack in view.all(Stack) if stack.webhook_secret]
+    return [f"webhooks of stacks ({summarize_names(names)})"] if names else []
 
 
 def _describe_ignored_env_files(view: StoreView, features: Collection[str]) -> list[str]:

@@ -1,5 +1,6 @@
 import { sendJson } from "../api";
 import { FollowedRepository } from "../connect/followed-repository";
+import { WebhookPanel } from "../connect/webhook";
 import { FindingList } from "../findings/list";
 import { services } from "../live";
 import { findPreview } from "../previews/store";
@@ -77,6 +78,7 @@ function Summary({ stack, details, members }: { stack: Stack; details: StackDeta
       />
       {members.length ? <ServiceTable services={members} /> : <EmptyState title="No services" />}
       {details && <FollowedRepository details={details} />}
+      {details?.Follow && <WebhookPanel stack={stack.name} />}
     </>
   );
 }

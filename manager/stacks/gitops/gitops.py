@@ -32,6 +32,7 @@ from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
 from manager.stacks.gitops.builds import cancel_build, find_attempt, seconds_until_attempt, with_build
 from manager.stacks.gitops.follow_user import list_replacement_commands
 from manager.stacks.gitops.logins import seal_login, unseal_login
+from manager.stacks.gitops.webhook import without_webhook
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
@@ -119,7 +120,7 @@ def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:
     """Disable GitOps sync, and delete the stack record if it has no revisions. Raises NotFound."""
     stack = cancel_build(require_followed_stack(view, name), "the stack stopped following the repository", view.now)
     unsynced = replace(stack, follow=None, commit="", sync_error="", known_hosts="", credentials=b"", sealed_login=b"")
-    return [PutObject(unsynced) if stack.revisions else DeleteObject(stack)]
+    return [PutObject(without_webhook(unsynced)) if stack.revisions else DeleteObject(stack)]
 
 
 def require_followed_stack(view: StoreView, name: str) -> Stack:

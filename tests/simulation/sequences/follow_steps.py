@@ -1,5 +1,11 @@
 """Checks that an edit of a followed stack, from the "cli" or the "page", changes nothing else. This requires virtual time."""
 
+from msgspec.structs import replace
+
+from common.model import Cluster
+from common.model.dashboard_domain import DashboardDomain
+from common.protocol.webhook_api import WEBHOOK_CALL_PATH
+from manager.store.base import PutObject
 from tests.simulation.sequences.checks import CLUSTER
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.target import Target
@@ -35,6 +41,41 @@ class FollowSteps:
         self._change_setting(client, "Secret", secret)
         self._target.wait(10)
         require(self._list_builds() == builds, "new-token-deploys-nothing", self._list_builds())
+
+    def do_webhook(self) -> None:
+        """Have a call build the next release. After a rollback, another call must build nothing."""
+        user = self._user
+        self._follow_working_commit()
+        if not self._target.get(f"{self._path}/follow/webhook")["Exists"]:
+            self._create_webhook()
+        builds = self._list_builds()
+        user.do_edit("release", "next")
+        self._target.push(user.file.stack, user.file.files())
+
+        self._call_webhook()
+        require(self._list_builds()[-1] == builds[-1] + 1, "webhook-builds-the-commit", self._list_builds())
+        user.check_up(user.shoal("stack", "sync"))
+
+        user.do_rollback()
+        builds = self._list_builds()
+        self._call_webhook()
+        require(self._list_builds() == builds, "webhook-keeps-a-rollback", self._list_builds())
+
+    def _create_webhook(self) -> None:
+        """The simulation has no proxies, so the domain exists only for this command."""
+        previous = self._replace_domain(DashboardDomain(hostname="shoal.example.com", id="webhook"))
+        result = self._user.shoal("stack", "webhook", "create")
+        require(result.code == 0, "webhook-is-accepted", result.output)
+        self._replace_domain(previous)
+
+    def _replace_domain(self, domain: DashboardDomain | None) -> DashboardDomain | None:
+        (cluster,) = self._target.world.view.all(Cluster)
+        self._target.world.commit(PutObject(replace(cluster, dashboard_domain=domain)))
+        return cluster.dashboard_domain
+
+    def _call_webhook(self) -> None:
+        self._target.post(f"{WEBHOOK_CALL_PATH}?stack={self._user.file.stack}", None)
+        self._target.wait(1)
 
     @property
     def _path(self) -> str:

@@ -258,6 +258,7 @@ class _Generator:
         if self._follows and self._is_virtual:
             client = self._choose("cli", "page")
             steps += self._random.sample([f"change-branch {client} next", f"rotate-token {client}"], 2)
+            steps.append("webhook")
         if self._previews:
             steps.append("preview-expire")
         return [*steps, "heal", "down"]

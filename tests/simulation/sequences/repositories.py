@@ -59,10 +59,11 @@ class VirtualRepositories:
                 self._finish(attempt)
 
     def _poll(self, stack: Stack) -> Stack:
-        if stack.syncs_served == stack.sync_requests:
+        is_requested = stack.syncs_served != stack.sync_requests
+        if not (is_requested or stack.has_webhook_call):
             return stack
-        stack = queue_commit(stack, self._heads[stack.spec.name], self._world.now, retry=True)
-        return replace(stack, syncs_served=stack.sync_requests)
+        stack = queue_commit(stack, self._heads[stack.spec.name], self._world.now, retry=is_requested)
+        return replace(stack, syncs_served=stack.sync_requests, has_webhook_call=False)
 
     def _start(self, stack: Stack) -> Stack:
         world = self._world

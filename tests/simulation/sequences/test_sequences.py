@@ -126,6 +126,7 @@ SEQUENCES = {
     "scale after a stop": "up; stop all; scale 2",
     "followed stack": f"edit uploads path; up; push; {NEXT}; push; edit fault web-crash; push; rollback; down; heal",
     "edits of a followed stack": "rotate-token page; change-branch cli next; rotate-token cli; change-branch page main",
+    "webhook": "webhook; rotate-token cli; webhook",
     "push during a build": f"push; {NEXT}; push-twice 1; {NEXT}; push-leader-kill 1",
     "start-first site behind a proxy": f"edit proxy proxy; edit rollout safe; up; {DRAIN_ALL}; {NEXT}; up; rollback",
     "site behind a proxy": f"edit proxy proxy; up; {NEXT}; planned-up; rollback; edit fault web-crash; up; {DRAIN_ALL}",
