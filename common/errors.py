@@ -96,9 +96,9 @@ _BY_STATUS = {kind.status: kind for kind in (
 )}  # fmt: skip
 
 
-def error_from_status(status: int, message: str, code: str = "") -> ShoalError:
+def error_from_status(status: int, message: str, code: str = "", field: str = "") -> ShoalError:
     """Rebuild the error that another Shoal component returned with this HTTP status."""
-    return _BY_STATUS.get(status, ShoalError)(message, code=code or infer_error_code(message))
+    return _BY_STATUS.get(status, ShoalError)(message, code=code or infer_error_code(message), field=field)
 
 
 @contextmanager

@@ -30,6 +30,7 @@ from common.protocol.gitops_api import (
     PollRepositoryRequest,
     PollRepositoryResponse,
 )
+from common.reasons import ERROR_FIELD_HEADER
 
 POLL_TIMEOUT = 120.0  # seconds
 LOGIN_TIMEOUT = 60.0  # seconds
@@ -133,7 +134,10 @@ class LocalDaemonClient:
                 await _post_when_listening(session, f"http://node{path}", body) as response,
             ):
                 if response.status >= 400:
-                    raise error_from_status(response.status, msgspec.json.decode(await response.read())["message"])
+                    message = msgspec.json.decode(await response.read())["message"]
+                    raise error_from_status(
+                        response.status, message, field=response.headers.get(ERROR_FIELD_HEADER, "")
+                    )
                 yield response
         except (aiohttp.ClientError, OSError) as error:
             reason = str(error) or type(error).__name__

@@ -55,6 +55,10 @@ _SELECTION_PATHS = r"name|include|volumes|services\..+\.(profiles|extends|depend
 _IMAGE_PATHS = r"services\..+\.image"
 
 
+class InvalidProjectName(CliError):
+    pass
+
+
 class ComposeProjectOptions(NamedTuple):
     """Holds the command-line options that select a project. `commit` is set only for the clean checkout of a followed repository."""
 
@@ -418,7 +422,7 @@ def stack_name(name: str, source: str) -> str:
 
 def _validate_project_name(name: str) -> str:
     if not re.fullmatch(r"[a-zA-Z0-9][a-zA-Z0-9_-]*", name):
-        raise CliError(
+        raise InvalidProjectName(
             f"invalid project name {name!r}: pass -p with a name that starts with a letter or digit and contains "
             "only letters, digits, - and _"
         )

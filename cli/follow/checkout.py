@@ -13,6 +13,7 @@ from cli.compose.find import ComposeProject
 from cli.credentials import CredentialStore
 from cli.follow.boundary import check_inside_checkout
 from cli.follow.events import EventWriter, LoggedStatusLines
+from cli.follow.missing_files import MissingComposeFile, describe_alternatives
 from cli.follow.project import describe_followed_project, find_followed_name, load_followed_project
 from cli.stack.build.flags import BuildFlags
 from cli.stack.build.prepare import plan_images
@@ -29,6 +30,7 @@ from common.protocol.checkout_job import CheckoutJob
 def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None:
     """Deploy the checkout in the working directory, without waiting for its tasks. The events, including any error, go to `out`."""
     events = EventWriter(out)
+    root = Path.cwd()
     try:
         with redirect_stdout(events), redirect_stderr(events):
             if job.get("finds_files"):
@@ -45,6 +47,10 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
         events.send_error("\n".join([*stop.reasons, advice]), is_blocked=True)
     except ForeignPlatformError as error:
         events.send_error(error.message, needed_platform=error.platform)
+    except MissingComposeFile as error:
+        for event in describe_alternatives(root):
+            events.send(event)
+        events.send_error(error.message, field=error.field)
     except CliError as error:
         events.send_error(error.message)
 

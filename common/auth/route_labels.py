@@ -36,6 +36,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/session": "build images",
     "/stacks/{name}/builds/": "view build logs",
     "/stacks/{name}/files": "send project files",
+    "/stacks/{name}/follow/connect": "configure stacks to follow repositories",
     "/stacks/{name}/follow/name": "configure stacks to follow repositories",
     "/stacks/{name}/follow/settings": "configure stacks to follow repositories",
     "/stacks/{name}/follow/webhook": "manage the webhooks of stacks",

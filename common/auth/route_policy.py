@@ -228,6 +228,7 @@ POST   /shoal/v1/cluster/stacks/{name}/down/plan     deploy              manager
 DELETE /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow/name                       managers
+POST   /shoal/v1/cluster/stacks/{name}/follow/connect                    managers
 POST   /shoal/v1/cluster/stacks/{name}/follow/settings                   managers
 DELETE /shoal/v1/cluster/stacks/{name}/follow/webhook                    managers
 GET    /shoal/v1/cluster/stacks/{name}/follow/webhook                    managers

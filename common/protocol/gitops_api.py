@@ -63,6 +63,19 @@ class ProjectVariable(Spec, frozen=True, kw_only=True):
     source: str = ""
 
 
+class ExampleVariable(Spec, frozen=True, kw_only=True):
+    """Holds a line of a file such as .env.example."""
+
+    file: str
+    name: str
+    value: str = ""
+
+
+class FoundDockerfile(Spec, frozen=True, kw_only=True):
+    directory: str  # relative to the repository's root
+    port: int = 0
+
+
 class BuildEvent(Spec, frozen=True, kw_only=True):
     """Holds one line of the response to a DeployCommitRequest, with one of its fields. Only the store records a success."""
 
@@ -76,6 +89,10 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     new_override_file: str = ""  # one of `files`
     variable: ProjectVariable | None = None
     missing_env_file: str = ""
+    raw_env_file: str = ""
+    example: ExampleVariable | None = None
+    found_compose_file: str = ""  # this and `dockerfile` accompany the `error` that the settings select no compose file
+    dockerfile: FoundDockerfile | None = None
     error: str = ""
     error_field: str = ""  # the setting that caused `error`
     needed_platform: str = ""  # `error` is that this manager cannot run a step for that platform

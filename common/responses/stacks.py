@@ -160,6 +160,17 @@ class ProjectVariableJson(TypedDict):
     Source: NotRequired[str]
 
 
+class ExampleVariableJson(TypedDict):
+    File: str
+    Name: str
+    Value: NotRequired[str]
+
+
+class FoundDockerfileJson(TypedDict):
+    Directory: str
+    Port: NotRequired[int]
+
+
 class FollowedProjectJson(FollowedNameJson, FollowedFilesJson):
     """Describes the response of the same request with variables=1."""
 
@@ -171,6 +182,18 @@ class FollowedProjectJson(FollowedNameJson, FollowedFilesJson):
     Variables: list[ProjectVariableJson]
     MissingEnvFiles: list[str]
     ProjectError: str  # the repository was fetched, but its project cannot be read
+    # Version 0.7.0 sends none of the following.
+    ProjectErrorField: NotRequired[str]
+    RawEnvFiles: NotRequired[list[str]]
+    Examples: NotRequired[list[ExampleVariableJson]]
+    FoundComposeFiles: NotRequired[list[str]]  # only if the settings select none
+    Dockerfile: NotRequired[FoundDockerfileJson | None]  # only if the repository has no compose file
+
+
+class EnvFilesJson(TypedDict):
+    """Describes the response of POST /cluster/stacks/{name}/follow/connect?dry-run=1."""
+
+    Values: dict[str, dict[str, str]]  # by file and name
 
 
 class WebhookJson(TypedDict):

@@ -1,13 +1,12 @@
 /** The API client for the server that served the page. Every failure is an `ApiError` with a user-facing message. */
 import { signal } from "@preact/signals";
-import { inferErrorCode } from "./older-messages";
 import { authorizationHeader } from "./token";
 
 export class ApiError extends Error {
   constructor(
     message: string,
     readonly status: number, // 0 if there was no response
-    readonly code = inferErrorCode(message), // an ErrorCode of common/reasons.py
+    readonly code = "", // an ErrorCode of common/reasons.py
     readonly field = "", // the request field at fault, if the server names one
   ) {
     super(message);
@@ -45,7 +44,7 @@ export async function request(path: string, options: RequestInit = {}): Promise<
     throw new ApiError("Cannot reach the server. Check that it is running and reachable from this browser.", 0);
   }
   if (response.ok) return response;
-  const code = response.headers.get("Shoal-Error-Code") ?? undefined;
+  const code = response.headers.get("Shoal-Error-Code") ?? "";
   const field = response.headers.get("Shoal-Error-Field") ?? "";
   const error = new ApiError(await readErrorMessage(response), response.status, code, field);
   if (isUnauthorized(error)) unauthorizedCount.value++;

@@ -26,7 +26,7 @@ test("stopped and scheduled services have their own labels", () => {
 });
 
 test("a task that waits to restart after a crash is not shown as ready", () => {
-  const task = { state: "ready", error: "task: non-zero exit (1); retrying at 10:00:00 UTC" } as Task;
+  const task = { state: "ready", error: "task: non-zero exit (1); retrying at 10:00:00 UTC", retrying: true } as Task;
   expect(taskHealth(task)).toMatchObject({ tone: "warn", label: "restarting" });
 });
 

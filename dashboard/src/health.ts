@@ -1,6 +1,5 @@
 /** Pure functions that label the states of tasks, services and nodes. Problems come from the managers' findings. */
 import { type Finding, findingTone } from "./findings/finding";
-import { inferRetrying } from "./older-messages";
 import type { Node, Service, Task } from "./state";
 import type { Tone } from "./ui/status";
 
@@ -57,7 +56,7 @@ export function taskHealth(task: Task, node?: Node): Health {
     case "remove":
       return { tone: "off", label: task.state === "shutdown" ? "stopped" : task.state, reason };
     case "ready": // created, but held back by a restart delay or a dependency
-      if (task.retrying ?? inferRetrying(reason)) return { tone: "warn", label: "restarting", reason };
+      if (task.retrying) return { tone: "warn", label: "restarting", reason };
       return { tone: reason ? "warn" : "busy", label: "waiting", reason };
     default:
       return { tone: reason ? "warn" : "busy", label: task.state, reason };

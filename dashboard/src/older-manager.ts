@@ -1,12 +1,9 @@
 /** Explains the failure of a request that only managers of a newer release understand. */
 import { ApiError } from "./api";
 
-const UPGRADE_MESSAGE = "A manager runs an older release. Upgrade the cluster, or use the command line.";
+export const UPGRADE_MESSAGE = "A manager runs an older release. Upgrade the cluster, or use the command line.";
 
-function isFromOlderManager({ code, status, message }: ApiError): boolean {
-  if (code === "unknown_endpoint" || status === 405) return true;
-  return message.startsWith("invalid git URL '':"); // version 0.6.0 ignores a followed stack's `Settings`
-}
+const isFromOlderManager = ({ code, status }: ApiError): boolean => code === "unknown_endpoint" || status === 405;
 
 /** Returns false if the request failed only because some manager lacks its feature. */
 export async function isSupported(response: Promise<unknown>): Promise<boolean> {

@@ -58,15 +58,15 @@ def _variable_actions(stack: str, *writers: str) -> dict[str, FormAction]:
     }
 
 
-def _follow_action(flags: str, **settings: str) -> FormAction:
+def _follow_action(flags: str, *extra_steps: str, **settings: str) -> FormAction:
     body = {"Settings": {"URL": REPOSITORY, **settings}}
-    steps = ("name?variables=1", "settings?dry-run=1", "settings")
+    steps = ("name?variables=1", "settings?dry-run=1", "settings", *extra_steps)
     requests = [FormRequest(f"POST {STACK}/follow/{step}", body) for step in steps]
     return FormAction(f"stack follow -p site {flags} {REPOSITORY}", requests)
 
 
 FORM_ACTIONS = {
-    "connect-repository": _follow_action("--user deploy", User="deploy"),
+    "connect-repository": _follow_action("--user deploy", "connect?dry-run=1", "connect", User="deploy"),
     "change-branch": _follow_action("--branch next", Branch="next"),
     "rotate-git-token": _follow_action("--secret git-token", Secret="git-token"),
     "store-git-token": FormAction(

@@ -8,18 +8,20 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from playwright.sync_api import Locator, Page, Route, expect
+from playwright.sync_api import Locator, Page, expect
 
 from common.reasons import ERROR_CODE_HEADER
 from tests.dashboard import private_repository
 from tests.dashboard.live_node import button, open_route, running_node
 from tests.harness.daemon import Daemon
 from tests.harness.git_repository import GitRepository
+from tests.harness.wait import until
 
 INITIAL_ROUTE = "connect"  # opened by the `page` fixture
 TOKEN = "hush-token"
 PASSWORD = "hush-$pass'word"
 MULTILINE_KEY = "-----BEGIN KEY-----\nhush\n-----END KEY-----\n"
+EXAMPLE = "DB_PASSWORD=\nSECRET_KEY=change-me\n"
 FILES = {
     "Dockerfile": "FROM busybox\nRUN echo compiled $((6 * 7)) assets\n",
     "compose.yaml": """name: shop
@@ -136,12 +138,15 @@ def test_cleared_checkbox_turns_the_strict_setting_off(page: Page, shoald: Daemo
     assert shoald.shoal("stack", "strict", "lax").stdout == "off\n"
 
 
+def reject_like_older_manager(page: Page, url: str, status: int = 404, code: str = "unknown_endpoint") -> None:
+    headers = {ERROR_CODE_HEADER: code}
+    page.route(url, lambda route: route.fulfill(status=status, headers=headers, json={"message": "older"}), times=1)
+
+
 @pytest.mark.parametrize(("status", "code"), [(404, "unknown_endpoint"), (409, "outdated_manager")])
 def test_older_manager_connects_without_the_strict_setting(page: Page, remote: Remote, status: int, code: str) -> None:
-    page.route(
-        "**/strict*",
-        lambda route: route.fulfill(status=status, headers={ERROR_CODE_HEADER: code}, json={"message": "older"}),
-    )
+    reject_like_older_manager(page, "**/follow/connect*")
+    reject_like_older_manager(page, "**/strict*", status, code)
     open_project_form(page, remote, f"older{status}")
     button(page, "Connect and deploy").click()
     expect(page.get_by_role("heading", name=f"Deploy of older{status}")).to_be_visible()
@@ -149,10 +154,8 @@ def test_older_manager_connects_without_the_strict_setting(page: Page, remote: R
 
 
 def test_manager_that_ignores_the_query_asks_for_an_upgrade(page: Page, remote: Remote) -> None:
-    def remove_query(route: Route) -> None:
-        route.continue_(url=route.request.url.partition("?")[0])
-
-    page.route("**/follow/name*", remove_query, times=1)
+    reject_like_older_manager(page, "**/follow/name*", 400, "invalid_argument")
+    reject_like_older_manager(page, "**/follow/settings*")
     submit_field(page, "Repository URL", remote.url)
     expect(page.locator("form").get_by_role("alert")).to_contain_text("older release")
 
@@ -188,3 +191,126 @@ def test_edits_keep_the_other_settings(page: Page, shoald: Daemon, remote: Remot
     button(section, "Stop following").click()
     button(dialog, "Stop following").click()
     expect(section).to_have_count(0)
+
+
+def compose(settings: str = "") -> str:
+    return f"services: {{web: {{image: 'localhost:5000/blog', deploy: {{replicas: 0}}, {settings}}}}}"
+
+
+def replace_files(remote: Remote, files: dict[str, str]) -> None:
+    remote.repository.git("rm", "-r", "-q", ".")
+    remote.repository.commit(files)
+    remote.repository.git("update-server-info")
+
+
+def inspect_repository(page: Page, remote: Remote, fields: dict[str, str] | None = None) -> None:
+    for label, value in {"Access token": TOKEN, **(fields or {})}.items():
+        page.get_by_label(label, exact=True).fill(value)
+    submit_field(page, "Repository URL", remote.url)
+
+
+def deploy(page: Page, shoald: Daemon, stack: str) -> set[str]:
+    """Return the environment of the first deploy."""
+    button(page, "Connect and deploy").click()
+    expect(page.get_by_role("heading", name=f"Deploy of {stack}")).to_be_visible()
+    until(lambda: shoald.shoal("service", "inspect", f"{stack}_web").returncode == 0, "the commit is deployed")
+    (service,) = json.loads(shoald.shoal("service", "inspect", f"{stack}_web").stdout)
+    return set(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"])
+
+
+def test_first_deploy_has_its_env_files(page: Page, shoald: Daemon, remote: Remote, tmp_path: Path) -> None:
+    settings = "env_file: [.env, {path: web.env, format: raw}], environment: {DB: '${DB_PASSWORD:?}'}"
+    replace_files(remote, {"compose.yaml": compose(settings), ".env.example": EXAMPLE})
+    inspect_repository(page, remote, {"Stack name": "files", "Compose files": "compose.yaml"})
+    dotenv = page.get_by_role("region", name="Env file .env")
+    main = page.locator("main")
+    expect(dotenv).to_contain_text(".env.example lists DB_PASSWORD, SECRET_KEY.")
+    expect(main).to_contain_text("Still needed: .env, web.env, DB_PASSWORD.")
+
+    dotenv.get_by_label("Paste the file").fill("A=1\nB='hush")
+    expect(dotenv.get_by_role("alert")).to_contain_text("line 2: unbalanced quotes")
+    dotenv.get_by_label("Paste the file").fill(EXAMPLE)
+    expect(main).to_contain_text("knows the value of SECRET_KEY")
+    expect(main).to_contain_text("Still needed: web.env, DB_PASSWORD.")
+
+    saved = tmp_path / "production.txt"
+    saved.write_text("DB_PASSWORD=hush-file\r\nSECRET_KEY='hush $key'\r\n", encoding="utf-16")
+    dotenv.get_by_label("Or upload it").set_input_files(saved)
+    page.get_by_role("region", name="Env file web.env").get_by_label("Paste the file").fill('RAW="a$b"')
+    expect(main).to_contain_text("It sets RAW.")
+    expect_rejected_value(page, "DB_PASSWORD", "8" * 70_000, "exceeds")
+    assert shoald.call_api("/shoal/v1/cluster/stacks/files/variables") == []
+    assert shoald.shoal("stack", "strict", "files").stdout == "off\n"
+
+    page.get_by_label("DB_PASSWORD", exact=True).fill("hush-typed")
+    assert {"DB=hush-typed", "SECRET_KEY=hush $key", 'RAW="a$b"'} <= deploy(page, shoald, "files")
+    assert "hush" not in shoald.tail(10_000)
+
+
+def test_missing_dotenv_and_sample_password_need_a_decision(page: Page, shoald: Daemon, remote: Remote) -> None:
+    settings = "env_file: .env, environment: {DB: '${DB_PASSWORD:-postgres}'}"
+    replace_files(remote, {"compose.yaml": compose(settings), ".env.example": EXAMPLE})
+    inspect_repository(page, remote, {"Stack name": "typed"})
+    page.get_by_label("SECRET_KEY", exact=True).fill("hush-key")
+    accept_samples = page.get_by_label("Deploy with the repository's values")
+    accept_samples.check()
+    expect(button(page, "Connect and deploy")).to_be_disabled()
+
+    page.get_by_label("I have no .env: use the variables below").check()
+    expect(button(page, "Connect and deploy")).to_be_enabled()
+    accept_samples.uncheck()
+    expect(button(page, "Connect and deploy")).to_be_disabled()
+    accept_samples.check()
+    assert deploy(page, shoald, "typed") == {"DB=postgres", "SECRET_KEY=hush-key"}
+
+
+def test_found_compose_files_can_be_selected(page: Page, remote: Remote) -> None:
+    files = {"docker-compose.prod.yml": f"name: chosen\n{compose()}", "docker/compose.mail.yaml": "services: {}"}
+    replace_files(remote, files)
+    inspect_repository(page, remote)
+    expect(page.locator("form")).to_contain_text("the repository's root has no compose.yaml")
+    expect_rejected_value(page, "Compose files", "prod.yml", "has no file prod.yml")
+    expect_rejected_value(page, "Path", "nowhere", "has no file or directory nowhere")
+    expect_rejected_value(page, "Path", "docker-compose.prod.yml", "is not among the compose files")
+
+    for file in files:
+        page.get_by_label(file).check()
+    button(page, "Continue").click()
+    expect(page.get_by_role("heading", name="Stack chosen")).to_be_visible()
+    expect(page.locator("main")).to_contain_text(", ".join(files))
+
+
+def test_dockerfile_gets_lines_that_work(page: Page, remote: Remote) -> None:
+    replace_files(remote, {"app/Dockerfile": "FROM busybox\nEXPOSE 80\n"})
+    inspect_repository(page, remote)
+    lines = page.get_by_role("group", name="Lines to add").locator("pre")
+    expect(lines).to_contain_text('build: ./app restart: always ports: ["8080:80"]')
+
+    remote.repository.commit({"compose.yaml": lines.inner_text()})
+    remote.repository.git("update-server-info")
+    button(page, "Continue").click()
+    expect(button(page, "Connect and deploy")).to_be_enabled()
+    expect(page.locator("main")).not_to_contain_text("cannot be read")
+
+
+@pytest.mark.parametrize("field", ["Path", "Compose files"])
+def test_generic_directory_names_the_stack_only_for_the_command(
+    page: Page, shoald: Daemon, remote: Remote, field: str
+) -> None:
+    replace_files(remote, {"docker/docker-compose.yml": compose()})
+    inspect_repository(page, remote, {field: "docker/docker-compose.yml"})
+    expect(page.get_by_role("heading", name="Stack site")).to_be_visible()
+
+    shoald.shoal("secret", "create", "token", str(remote.token_file))
+    source = {"URL": remote.url, "Path": "docker/docker-compose.yml", "ExplicitPath": True, "Secret": "token"}
+    assert shoald.call_api("/shoal/v1/cluster/stacks/site/follow/name", "POST", body=source) == {"Name": "docker"}
+
+
+def test_errors_name_no_flags(page: Page, shoald: Daemon, remote: Remote) -> None:
+    replace_files(remote, {"compose.yaml": f"name: 'a b'\n{compose()}"})
+    inspect_repository(page, remote)
+    expect(page.locator("form").get_by_role("alert").first).to_contain_text(
+        "only letters, digits, - and _ Correct that, or enter a stack name"
+    )
+    page.get_by_label("Stack name").fill("flagless")
+    expect_rejected_value(page, "Deploy user", "nobody", "add or edit that user under Users")

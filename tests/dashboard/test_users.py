@@ -207,7 +207,8 @@ def test_remote_access_needs_confirmation_and_reports_a_busy_port(page: Page, sh
 
 
 def test_older_manager_is_asked_to_upgrade(page: Page) -> None:
-    page.route(f"**{ACCESS_PATH}?*", lambda route: route.fulfill(status=404, json={"message": "page not found"}))
+    headers = {"Shoal-Error-Code": "unknown_endpoint"}
+    page.route(f"**{ACCESS_PATH}?*", lambda route: route.fulfill(status=404, headers=headers, json={}))
     try:
         page.reload()
         expect(page.get_by_role("region", name="Remote access")).to_contain_text("Upgrade the cluster")

@@ -12,7 +12,7 @@ import msgspec
 from common.errors import Unavailable, error_from_status
 from common.net.internal_http import create_internal_session
 from common.net.keepalive import watched_socket
-from common.reasons import ERROR_CODE_HEADER, ErrorCode
+from common.reasons import ERROR_CODE_HEADER, ERROR_FIELD_HEADER, ErrorCode
 from worker.host.http_pool import SharedHttpSession
 from worker.membership.membership import NodeMembership
 
@@ -46,7 +46,8 @@ class PeerClient(SharedHttpSession):
         async with self.request(method, address, path, **options) as response:
             if response.status >= 400:
                 message = _error_message(await response.read())
-                error = error_from_status(response.status, message, response.headers.get(ERROR_CODE_HEADER, ""))
+                code = response.headers.get(ERROR_CODE_HEADER, "")
+                error = error_from_status(response.status, message, code, response.headers.get(ERROR_FIELD_HEADER, ""))
                 if error.code == ErrorCode.UNKNOWN_ENDPOINT:
                     raise Unavailable("the node runs an older version of Shoal: upgrade it first")
                 raise error

@@ -1,5 +1,6 @@
 /** Lists and restores backups with the requests of `shoal volume snapshots` and `shoal volume restore`. */
 import { formatProgress, getJson, postWithProgress, sendJson } from "../api";
+import { orAskForUpgrade } from "../older-manager";
 import type { ReportProgress } from "../ui/toast";
 
 export const BACKUPS_PATH = "/shoal/v1/volumes";
@@ -27,6 +28,11 @@ export interface RestoreRequest {
   UseReserve?: boolean;
 }
 
+export interface RestorePlan {
+  Warnings?: string[];
+  MayNotFit?: boolean | null; // unknown for a node of version 0.7.0
+}
+
 interface RestoreStatus {
   State: "stopping" | "restoring" | "restored" | "failed";
   Message: string;
@@ -39,11 +45,8 @@ export async function fetchSnapshots(Target: string, Volume: string): Promise<Sn
 }
 
 /** Returns what the user should know before a restore. If this request fails, the restore reports the cause. */
-export async function fetchRestoreWarnings(request: RestoreRequest): Promise<string[]> {
-  const plan = await sendJson<{ Warnings?: string[] }>("POST", `${BACKUPS_PATH}/restore/plan`, request).catch(
-    () => null,
-  );
-  return plan?.Warnings ?? [];
+export function fetchRestorePlan(request: RestoreRequest): Promise<RestorePlan> {
+  return sendJson<RestorePlan>("POST", `${BACKUPS_PATH}/restore/plan`, request).catch(() => ({}));
 }
 
 export async function restoreAsNewVolume(request: RestoreRequest, report: ReportProgress): Promise<void> {
@@ -57,9 +60,8 @@ export async function restoreAsNewVolume(request: RestoreRequest, report: Report
 
 /** Follows a restore for which the managers stop and restart the volume's services. It continues if the tab closes. */
 export async function restoreInPlace(request: RestoreRequest, report: ReportProgress): Promise<void> {
-  const { ID } = await sendJson<{ ID: string }>("POST", `${BACKUPS_PATH}/restore/in-place`, request).catch(
-    ({ message }: Error) => failRestore(request, message.replace("page not found", "upgrade the cluster first")),
-  );
+  const response = sendJson<{ ID: string }>("POST", `${BACKUPS_PATH}/restore/in-place`, request);
+  const { ID } = await orAskForUpgrade(response).catch((error: Error) => failRestore(request, error.message));
   for (;;) {
     const { State, Message } = await getJson<RestoreStatus>(`/shoal/v1/cluster/restores/${ID}`);
     if (State === "failed") failRestore(request, Message);

@@ -6,7 +6,7 @@ import { Form } from "../ui/form";
 import { AbsoluteTime } from "../ui/time";
 import { runWithProgress } from "../ui/toast";
 import { type Volume, primaryState, toUnixSeconds } from "../volumes/cluster";
-import { type Snapshot, fetchRestoreWarnings, restoreAsNewVolume, restoreInPlace } from "./requests";
+import { type RestorePlan, type Snapshot, fetchRestorePlan, restoreAsNewVolume, restoreInPlace } from "./requests";
 
 interface Props {
   snapshot: Snapshot;
@@ -68,17 +68,18 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
     To: name,
     On: volumeNode ? "" : chosenNode,
   };
-  const [checked, setChecked] = useState({ request: "", warnings: [] as string[] });
-  const warnings = checked.request === JSON.stringify(request) ? checked.warnings : [];
+  const [checked, setChecked] = useState({ request: "", plan: {} as RestorePlan });
+  const plan = checked.request === JSON.stringify(request) ? checked.plan : {};
+  const warnings = plan.Warnings ?? [];
   const [usesReserve, setUsesReserve] = useState(false);
   const isOpen = useRef(true);
   useEffect(() => () => void (isOpen.current = false), []);
 
   const submit = async (): Promise<void> => {
     if (warnings.length === 0) {
-      const found = await fetchRestoreWarnings(request);
-      setChecked({ request: JSON.stringify(request), warnings: found });
-      if (found.length > 0 || !isOpen.current) return;
+      const found = await fetchRestorePlan(request);
+      setChecked({ request: JSON.stringify(request), plan: found });
+      if (found.Warnings?.length || !isOpen.current) return;
     }
 
     const confirmed = warnings.length > 0 && usesReserve ? { ...request, UseReserve: true } : request;
@@ -139,7 +140,7 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
             <strong>Warning:</strong> {warning}.
           </p>
         ))}
-        {warnings.some((warning) => warning.includes("may not fit")) && (
+        {warnings.length > 0 && plan.MayNotFit !== false && (
           <label class="inline">
             <input
               type="checkbox"

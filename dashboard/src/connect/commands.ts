@@ -31,7 +31,7 @@ export function strictCommand(stack: string, isStrict: boolean): string {
 export function variableCommands(stack: string, values: Record<string, string>): string[] {
   const set = ["shoal", "env", "set", "-p", stack];
   return Object.entries(values).map(([name, value]) => {
-    if (name === "COMPOSE_FILE") return shellCommand([...set, `${name}=${value}`]);
+    if (name.replace(".env:", "") === "COMPOSE_FILE") return shellCommand([...set, `${name}=${value}`]);
     return `${shellCommand([...set, name])} < ${shellCommand([`${name.replace(".env:", "")}.txt`])}`;
   });
 }

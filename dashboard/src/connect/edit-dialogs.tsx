@@ -6,6 +6,7 @@ import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { TextField } from "../ui/field";
 import { Form } from "../ui/form";
+import { Notice } from "../ui/notice";
 import { shellCommand } from "../ui/shell";
 import { toast } from "../ui/toast";
 import { chooseSecretName, followCommands } from "./commands";
@@ -53,6 +54,11 @@ export function BranchDialog({ stack, follow, onClose }: EditProps) {
         />
         {warned && isWarned && (
           <ProjectNotices project={warned} overrideRemedy="first store the other files in the variable COMPOSE_FILE" />
+        )}
+        {warned && isWarned && warned.MissingEnvFiles.length > 0 && (
+          <Notice tone="warn">
+            The branch lacks {warned.MissingEnvFiles.join(", ")}, which a service needs. Import it on the Variables tab.
+          </Notice>
         )}
         <EquivalentCommand lines={followCommands(stack, settings)} />
       </Form>

@@ -2,6 +2,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { PageProps } from "../router";
 import { EmptyState } from "../ui/empty-state";
 import { PageHeader } from "../ui/page-header";
+import type { EnvFileInputs } from "./env-files";
 import { FirstDeploy } from "./first-deploy";
 import { ProjectForm } from "./project-form";
 import { EMPTY_DRAFT, type InspectedRepository, RepositoryForm } from "./repository-form";
@@ -12,6 +13,7 @@ import "./connect.css";
 function ConnectSteps() {
   const [draft, setDraft] = useState(EMPTY_DRAFT);
   const [values, setValues] = useState(new Map<string, string>());
+  const [envFiles, setEnvFiles] = useState<EnvFileInputs>(new Map());
   const [isStrict, setIsStrict] = useState(true);
   const [repository, setRepository] = useState<InspectedRepository | null>(null);
 
@@ -28,6 +30,10 @@ function ConnectSteps() {
           repository={repository}
           values={values}
           onChange={(name, value) => setValues((typed) => new Map(typed).set(name, value))}
+          envFiles={envFiles}
+          onEnvFileChange={(name, change) =>
+            setEnvFiles((inputs) => new Map(inputs).set(name, { ...inputs.get(name), ...change }))
+          }
           isStrict={isStrict}
           onStrictChange={setIsStrict}
           onBack={() => setRepository(null)}

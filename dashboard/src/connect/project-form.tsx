@@ -3,79 +3,61 @@ import { navigate, pageUrl } from "../router";
 import { Checkbox } from "../ui/checkbox";
 import { EquivalentCommand } from "../ui/copyable";
 import { useFetch } from "../ui/data-hooks";
-import { FieldError, Form } from "../ui/form";
+import { Form } from "../ui/form";
 import { Notice } from "../ui/notice";
 import { PropertyList } from "../ui/property-list";
-import { toast } from "../ui/toast";
-import { type Variable, updateVariables, variablesPath } from "../variables/requests";
+import { type EnvUpload, importCommand } from "../variables/env-import";
+import { type Variable, variablesPath } from "../variables/requests";
 import { followCommands, strictCommand, variableCommands } from "./commands";
+import { connectStack } from "./connect-stack";
+import { EnvFileBox } from "./env-file-box";
+import {
+  type EnvFileInput,
+  type EnvFileInputs,
+  blameEnvFile,
+  emptyUpload,
+  hasContent,
+  listEnvFiles,
+  useEnvFiles,
+} from "./env-files";
 import { ProjectNotices } from "./project-notices";
 import type { InspectedRepository } from "./repository-form";
-import {
-  type Project,
-  type ProjectVariable,
-  checkFollowUpdate,
-  setStrict,
-  updateFollow,
-  withNewSecret,
-} from "./requests";
+import type { Project } from "./requests";
+import { DOTENV, describeVariable, lacksRequiredValue, listSamplePasswords } from "./values";
 import { VariableField } from "./variable-field";
 
 type Values = ReadonlyMap<string, string>;
 
-function describeVariable({ Required, Default, Source }: ProjectVariable): string {
-  if (Source === "cluster") return "Already stored. Leave it empty to keep that value.";
-  if (Source) return `If empty, the value in the repository's ${Source} is used, which may be only a sample.`;
-  if (Required) return "Required. The build fails until it has a value.";
-  if (Default) return `If empty, the default is used, which may be only a sample: ${Default}`;
-  return "It has no default.";
-}
-
 /** A bare name would also change the variables of that name in the services' own env files. */
-function projectKey(name: string, stored: Variable[]): string {
-  return stored.some(({ Name, File }) => Name === name && File) ? `.env:${name}` : name;
+function projectKey(name: string, namesInFiles: string[]): string {
+  return namesInFiles.includes(name) ? `${DOTENV}:${name}` : name;
 }
 
 /** Drops the newline after a single line, as `shoal env set NAME < FILE` does. A key needs its last one. */
 const trimSingleLine = (value: string): string => value.replace(/^(.*)\n$/, "$1");
 
-function collectValues(
-  { project, composeFiles }: InspectedRepository,
-  values: Values,
-  stored: Variable[],
-): Record<string, string> {
-  const typed = project.Variables.map(
-    ({ Name }) => [projectKey(Name, stored), trimSingleLine(values.get(Name) ?? "")] as const,
+function collectValues({ project, composeFiles }: InspectedRepository, values: Values): Map<string, string> {
+  const typed = project.Variables.map(({ Name }) => [Name, trimSingleLine(values.get(Name) ?? "")] as const);
+  return new Map([["COMPOSE_FILE", composeFiles] as const, ...typed].filter(([, value]) => value));
+}
+
+interface SamplesProps {
+  names: string[];
+  isAccepted: boolean;
+  onChange: (isAccepted: boolean) => void;
+}
+
+function SamplePasswords({ names, isAccepted, onChange }: SamplesProps) {
+  if (!names.length) return null;
+  return (
+    <>
+      <Notice tone="warn">
+        Anyone who can read the repository knows the value of {names.join(", ")}. Enter your own now, because a database
+        keeps the password that it first starts with.
+      </Notice>
+      <Checkbox label="Deploy with the repository's values" checked={isAccepted} onChange={onChange} />
+    </>
   );
-  return Object.fromEntries([["COMPOSE_FILE", composeFiles] as const, ...typed].filter(([, value]) => value));
-}
-
-async function storeStrict(stack: string, isStrict: boolean): Promise<void> {
-  const isStored = await setStrict(stack, isStrict);
-  if (isStored || !isStrict) return;
-  const remedy = `After the upgrade, run: ${strictCommand(stack, true)}`;
-  toast(`Stack ${stack} is not strict, because a manager runs an older release. ${remedy}`, true);
-}
-
-async function connect(
-  { project, settings, key }: InspectedRepository,
-  values: Record<string, string>,
-  isStrict: boolean,
-): Promise<void> {
-  const storeAndFollow = async (): Promise<void> => {
-    await checkFollowUpdate(project.Name, settings, project.Current);
-    if (Object.keys(values).length) await updateVariables(project.Name, { Set: values });
-    await storeStrict(project.Name, isStrict);
-    await updateFollow(project.Name, settings, project.Current);
-  };
-  if (settings.Secret) await withNewSecret(settings.Secret, key, storeAndFollow);
-  else await storeAndFollow();
-}
-
-/** Attributes an error about a value to its variable. */
-function blameVariable(error: Error): never {
-  const name = /^the value of (\S+) /.exec(error.message)?.[1];
-  throw name ? new FieldError(`Set.${name}`, error.message) : error;
 }
 
 function ExistingStackNotice({ project: { Name, Current } }: { project: Project }) {
@@ -92,23 +74,48 @@ interface Props {
   repository: InspectedRepository;
   values: Values;
   onChange: (name: string, value: string) => void;
+  envFiles: EnvFileInputs;
+  onEnvFileChange: (name: string, change: Partial<EnvFileInput>) => void;
   isStrict: boolean;
   onStrictChange: (isStrict: boolean) => void;
   onBack: () => void;
 }
 
-export function ProjectForm({ repository, values, onChange, isStrict, onStrictChange, onBack }: Props) {
+export function ProjectForm(props: Props) {
+  const { repository, values, onChange, envFiles, onEnvFileChange, isStrict, onStrictChange, onBack } = props;
   const { project, settings } = repository;
   const [showsValues, setShowsValues] = useState(false);
+  const [acceptedSamples, setAcceptedSamples] = useState<string[]>([]);
   const [stored, storedError] = useFetch<Variable[]>(variablesPath(project.Name));
-  const changed = collectValues(repository, values, stored ?? []);
+
+  const files = listEnvFiles(project, envFiles);
+  const reading = useEnvFiles(project, envFiles);
+  const dotenv = new Map(Object.entries(reading.values.get(DOTENV) ?? {}));
+  const typed = collectValues(repository, values);
+  const namesInFiles = [
+    ...(stored ?? []).filter(({ File }) => File).map(({ Name }) => Name),
+    ...[...reading.values.values()].flatMap(Object.keys),
+  ];
+  const changed = Object.fromEntries([...typed].map(([name, value]) => [projectKey(name, namesInFiles), value]));
+
+  const samples = listSamplePasswords(project, { typed, dotenv });
+  const areSamplesAccepted = samples.every((name) => acceptedSamples.includes(name));
+  const absent = files.filter((file) => project.MissingEnvFiles.includes(file.standsInFor) && !hasContent(file));
+  const needed = [
+    ...absent.filter(({ isSkipped }) => !isSkipped).map(({ standsInFor }) => standsInFor),
+    ...project.Variables.filter((each) => lacksRequiredValue(each, { typed, dotenv })).map(({ Name }) => Name),
+  ];
+  const isRead = stored !== null && reading.isCurrent && !reading.error;
 
   const submit = async (): Promise<void> => {
-    await connect(repository, changed, isStrict).catch(blameVariable);
+    const uploads: EnvUpload[] = [...reading.uploads, ...absent.map(emptyUpload)];
+    await connectStack(repository, { EnvFiles: uploads, Set: changed, Strict: isStrict }).catch((error: unknown) => {
+      throw blameEnvFile(error, uploads);
+    });
     navigate(pageUrl("connect", project.Name, { after: String(project.LastBuild) }));
   };
   return (
-    <Form action="Connect and deploy" canSubmit={stored !== null} submit={submit}>
+    <Form action="Connect and deploy" canSubmit={isRead && !needed.length && areSamplesAccepted} submit={submit}>
       <div class="connect-heading">
         <h2>Stack {project.Name}</h2>
         <button type="button" onClick={onBack}>
@@ -126,6 +133,22 @@ export function ProjectForm({ repository, values, onChange, isStrict, onStrictCh
       {project.Exists && <ExistingStackNotice project={project} />}
       <ProjectNotices project={project} overrideRemedy={`go back and enter ${project.Files[0]} under Compose files`} />
       {storedError && <p class="error-text">{storedError}</p>}
+      {files.map((file) => (
+        <EnvFileBox
+          key={file.standsInFor}
+          project={project}
+          input={file}
+          values={reading.values.get(file.standsInFor)}
+          error={reading.error}
+          onChange={(change) => onEnvFileChange(file.standsInFor, change)}
+        />
+      ))}
+      {dotenv.get("COMPOSE_FILE") && !repository.composeFiles && (
+        <Notice tone="warn">
+          Your .env sets COMPOSE_FILE, which selects {dotenv.get("COMPOSE_FILE")}. To deploy other files, remove that
+          line, or go back and enter them under Compose files.
+        </Notice>
+      )}
       {project.Variables.length > 0 && (
         <div class="connect-heading">
           <h2>Variables</h2>
@@ -136,12 +159,17 @@ export function ProjectForm({ repository, values, onChange, isStrict, onStrictCh
         <VariableField
           key={variable.Name}
           variable={variable.Name}
-          hint={describeVariable(variable)}
+          hint={describeVariable(variable, project, dotenv)}
           isMasked={!showsValues}
           value={values.get(variable.Name) ?? ""}
           onInput={(value) => onChange(variable.Name, value)}
         />
       ))}
+      <SamplePasswords
+        names={samples}
+        isAccepted={areSamplesAccepted}
+        onChange={(isAccepted) => setAcceptedSamples(isAccepted ? samples : [])}
+      />
       <div>
         <Checkbox label="Strict stack" checked={isStrict} onChange={onStrictChange} />
         <div class="hint">
@@ -151,11 +179,13 @@ export function ProjectForm({ repository, values, onChange, isStrict, onStrictCh
       </div>
       <EquivalentCommand
         lines={[
+          ...files.filter(hasContent).map((file) => importCommand(project.Name, file)),
           ...variableCommands(project.Name, changed),
           strictCommand(project.Name, isStrict),
           ...followCommands(project.Name, settings),
         ]}
       />
+      {needed.length > 0 && <p class="hint">Still needed: {needed.join(", ")}.</p>}
     </Form>
   );
 }

@@ -3,7 +3,7 @@ import type { Project } from "./requests";
 
 /** Renders what could surprise the user about the project's files. */
 export function ProjectNotices({ project, overrideRemedy }: { project: Project; overrideRemedy: string }) {
-  const { Name, NewOverrideFile, MissingEnvFiles, ProjectError } = project;
+  const { Name, NewOverrideFile, ProjectError } = project;
   return (
     <>
       {ProjectError && <Notice tone="bad">The project cannot be read, so its build may fail: {ProjectError}</Notice>}
@@ -13,12 +13,6 @@ export function ProjectNotices({ project, overrideRemedy }: { project: Project; 
           {overrideRemedy}.
         </Notice>
       )}
-      {MissingEnvFiles.map((file) => (
-        <Notice key={file} tone="warn">
-          A service needs the env file {file}, which is not in the repository. Import it afterward on the stack's
-          Variables tab.
-        </Notice>
-      ))}
     </>
   );
 }

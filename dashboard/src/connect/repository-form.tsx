@@ -1,8 +1,10 @@
+import { useState } from "preact/hooks";
 import type { FollowSettings } from "../stacks/history";
 import { TextField } from "../ui/field";
 import { FieldError, Form } from "../ui/form";
 import { isSshUrl } from "./commands";
 import { KeyField } from "./key-field";
+import { NoComposeFile } from "./no-compose-file";
 import { type Project, findFreeSecretName, inspectRepository } from "./requests";
 
 export const EMPTY_DRAFT = {
@@ -44,11 +46,6 @@ async function inspectDraft(draft: Draft): Promise<InspectedRepository> {
     Key: key,
     ComposeFiles: composeFiles,
   });
-  if (!project.Files.length) {
-    const field = project.ProjectError.includes("COMPOSE_FILE") ? "ComposeFiles" : "Path";
-    throw new FieldError(field, project.ProjectError);
-  }
-
   const Secret = key && (await findFreeSecretName(project.Name, project.Current));
   return { settings: { ...settings, Secret }, key, composeFiles, project };
 }
@@ -60,13 +57,22 @@ interface Props {
 }
 
 export function RepositoryForm({ draft, onChange, onInspected }: Props) {
+  const [unusable, setUnusable] = useState<Project | null>(null);
+  const submit = async (): Promise<void> => {
+    setUnusable(null);
+    const repository = await inspectDraft(draft);
+    const { Files, ProjectError, ProjectErrorField = "" } = repository.project;
+    if (Files.length) return onInspected(repository);
+    setUnusable(repository.project);
+    throw new FieldError(ProjectErrorField, ProjectError);
+  };
   const bind = (name: keyof Draft) => ({
     name,
     value: draft[name],
     onInput: (value: string) => onChange({ [name]: value }),
   });
   return (
-    <Form action="Continue" canSubmit={Boolean(draft.URL.trim())} submit={() => inspectDraft(draft).then(onInspected)}>
+    <Form action="Continue" canSubmit={Boolean(draft.URL.trim())} submit={submit}>
       <p>
         The cluster builds and deploys each new commit of a branch. Only the URL is required, and this step stores
         nothing.
@@ -82,8 +88,15 @@ export function RepositoryForm({ draft, onChange, onInspected }: Props) {
         label="Compose files"
         hint="To deploy several files, list them as in compose.yaml:compose.production.yaml."
       />
+      {unusable && (
+        <NoComposeFile
+          project={unusable}
+          entered={draft.ComposeFiles}
+          onSelect={(ComposeFiles) => onChange({ ComposeFiles, Path: "" })} // the found paths start at the root
+        />
+      )}
       <div class="connect-columns">
-        <TextField {...bind("Name")} label="Stack name" hint="The -p option. Default: the project's name." />
+        <TextField {...bind("Name")} label="Stack name" hint="Default: the project's name." />
         <TextField
           {...bind("User")}
           label="Deploy user"

@@ -1,10 +1,11 @@
 /** The requests that connect a repository and edit a followed stack. The managers decide which settings are kept. */
 import { ApiError, getJson, sendJson } from "../api";
-import { isSupported, orAskForUpgrade } from "../older-manager";
+import { UPGRADE_MESSAGE, isSupported, orAskForUpgrade } from "../older-manager";
 import { canCall } from "../session";
-import { type CommitRole, type FollowSettings, stackPath } from "../stacks/history";
+import { type CommitRole, type FollowSettings, LOCAL_AUTHOR, stackPath } from "../stacks/history";
 import { encodeBase64 } from "../ui/base64";
 import { blameField } from "../ui/form";
+import type { EnvUpload } from "../variables/env-import";
 import { chooseSecretName } from "./commands";
 
 export interface ProjectVariable {
@@ -12,6 +13,11 @@ export interface ProjectVariable {
   Required?: boolean;
   Default?: string;
   Source?: string; // "cluster" or ".env" if it has a value there
+}
+
+export interface FoundDockerfile {
+  Directory: string;
+  Port?: number;
 }
 
 export interface Project {
@@ -26,6 +32,19 @@ export interface Project {
   Variables: ProjectVariable[];
   MissingEnvFiles: string[];
   ProjectError: string;
+  // Version 0.7.0 sends none of the following.
+  ProjectErrorField?: string;
+  RawEnvFiles?: string[];
+  Examples?: { File: string; Name: string; Value?: string }[];
+  FoundComposeFiles?: string[];
+  Dockerfile?: FoundDockerfile | null;
+}
+
+/** What a stack gets before its first deploy. */
+export interface StackSetup {
+  EnvFiles: EnvUpload[];
+  Set: Record<string, string>;
+  Strict: boolean;
 }
 
 interface Inspection {
@@ -42,9 +61,37 @@ function postToCurrentManager<T>(path: string, body: unknown): Promise<T> {
 }
 
 /** Fetches the repository, and stores nothing. If `stack` is empty, the managers choose it. */
-export function inspectRepository(stack: string, inspection: Inspection): Promise<Project> {
-  const path = `${stackPath(stack || "unnamed")}/follow/name?variables=1`;
-  return postToCurrentManager(path, { ...inspection, FindsName: !stack });
+export async function inspectRepository(stack: string, inspection: Inspection): Promise<Project> {
+  const path = `${stackPath(stack || "unnamed")}/follow`;
+  try {
+    return await postToCurrentManager(`${path}/name?variables=1`, { ...inspection, FindsName: !stack });
+  } catch (error) {
+    // Version 0.6.0 misreads the request, and names no fields. It is recognized by a route that it lacks.
+    const mayBeOlder = error instanceof ApiError && error.status === 400 && !error.field;
+    const probe = () => isSupported(sendJson("POST", `${path}/settings?dry-run=1`, {})).catch(() => true);
+    if (mayBeOlder && !(await probe())) throw new ApiError(UPGRADE_MESSAGE, error.status);
+    throw error;
+  }
+}
+
+/** Returns the variables by file, and stores nothing. */
+export async function readEnvFiles(stack: string, files: EnvUpload[]): Promise<Record<string, Record<string, string>>> {
+  const path = `${stackPath(stack)}/follow/connect?dry-run=1`;
+  const { Values } = await postToCurrentManager<{ Values: Record<string, Record<string, string>> }>(path, {
+    EnvFiles: files,
+  });
+  return Values;
+}
+
+/** Stores `setup` and does the same as `updateFollow`, in one transaction. */
+export function sendConnection(
+  stack: string,
+  settings: FollowSettings,
+  expected: FollowSettings | null,
+  setup: StackSetup,
+): Promise<void> {
+  const body = { ...setup, Settings: settings, Expected: expected, By: LOCAL_AUTHOR };
+  return sendJson("POST", `${stackPath(stack)}/follow/connect`, body);
 }
 
 /** Changes the non-empty `settings`, provided that the stack still has the `expected` ones. */

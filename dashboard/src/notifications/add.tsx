@@ -1,10 +1,10 @@
 import { useState } from "preact/hooks";
-import { ApiError, sendJson } from "../api";
+import { sendJson } from "../api";
 import { Checkbox } from "../ui/checkbox";
 import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { Field, SelectField, TextField } from "../ui/field";
-import { FieldError, Form } from "../ui/form";
+import { Form } from "../ui/form";
 import {
   RECEIVERS_PATH,
   TOPICS,
@@ -22,17 +22,6 @@ const FORMATS = [
   ["ntfy", "ntfy"],
   ["heartbeat", "Heartbeat for an outside monitor"],
 ] as const;
-
-async function addReceiver(request: ReceiverRequest): Promise<void> {
-  try {
-    await sendJson("POST", RECEIVERS_PATH, request);
-  } catch (error) {
-    if (error instanceof ApiError && error.message.startsWith("unknown topic")) {
-      throw new FieldError("Topics", `Upgrade the cluster first, because a manager reports an ${error.message}.`);
-    }
-    throw error;
-  }
-}
 
 function TopicsField({ topics, onChange }: { topics: string[]; onChange: (topics: string[]) => void }) {
   const select = (topic: string, isSelected: boolean): void =>
@@ -80,7 +69,7 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
     ...delivery,
   };
   const submit = async (): Promise<void> => {
-    await addReceiver(request);
+    await sendJson("POST", RECEIVERS_PATH, request);
     onClose();
   };
   return (

@@ -25,7 +25,7 @@ test("one request stops all services that still exist", async () => {
 });
 
 test("older managers start each service, except for one-off commands", async () => {
-  vi.mocked(sendJson).mockRejectedValueOnce(new ApiError("page not found", 404));
+  vi.mocked(sendJson).mockRejectedValueOnce(new ApiError("page not found", 404, "unknown_endpoint"));
   await startServices(services);
   expect(vi.mocked(sendJson).mock.calls.slice(1)).toEqual([["POST", "/shoal/v1/cluster/services/web/start"]]);
 });

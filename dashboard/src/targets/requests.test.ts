@@ -19,7 +19,8 @@ test.each(["rest:https://me:hu/sh@nas/", "rclone::s3,secret_access_key=hush:b"])
 );
 
 test.each([404, 405])("nothing is added if an older manager responds to credentials with %i", async (status) => {
-  const fetch = vi.fn(async () => new Response('{"message": "page not found"}', { status }));
+  const headers = { "Shoal-Error-Code": status === 404 ? "unknown_endpoint" : "" };
+  const fetch = vi.fn(async () => new Response('{"message": "page not found"}', { status, headers }));
   vi.stubGlobal("fetch", fetch);
   await expect(addTarget({ ...TARGET, credentials: "A=hush" })).rejects.toThrow("Upgrade the cluster");
   expect(fetch).toHaveBeenCalledOnce();

@@ -19,6 +19,7 @@ test("a file is sent byte for byte", async () => {
 });
 
 test("an older manager's response asks for an upgrade", async () => {
-  vi.stubGlobal("fetch", async () => new Response('{"message": "page not found"}', { status: 404 }));
+  const headers = { "Shoal-Error-Code": "unknown_endpoint" };
+  vi.stubGlobal("fetch", async () => new Response('{"message": "page not found"}', { status: 404, headers }));
   await expect(sendUpload("shop", await readUpload(pasted), true)).rejects.toThrow("Upgrade the cluster");
 });

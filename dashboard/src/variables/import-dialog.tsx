@@ -2,7 +2,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { Checkbox } from "../ui/checkbox";
 import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
-import { Field, TextField } from "../ui/field";
+import { TextField } from "../ui/field";
 import { Form } from "../ui/form";
 import { toast } from "../ui/toast";
 import {
@@ -13,6 +13,7 @@ import {
   readUpload,
   sendUpload,
 } from "./env-import";
+import { EnvSourceFields } from "./env-source-fields";
 import "./variables.css";
 
 interface Props {
@@ -53,18 +54,7 @@ export function ImportEnvDialog({ stack, onSaved, onClose }: Props) {
         submit={() => (preview ? save(preview.upload) : loadPreview())}
         onCancel={onClose}
       >
-        {!source.file && (
-          <TextField
-            multiline
-            name="Content"
-            label="Paste the file"
-            placeholder="NAME=VALUE"
-            hint="Values can refer to other lines and to the stack's stored variables."
-            value={source.text}
-            onInput={(text) => edit({ text })}
-          />
-        )}
-        <UploadField file={source.file} onChange={(file) => edit({ file })} />
+        <EnvSourceFields name="Content" source={source} onChange={edit} />
         <TextField
           name="As"
           label="Stands in for (--as)"
@@ -84,34 +74,6 @@ export function ImportEnvDialog({ stack, onSaved, onClose }: Props) {
         {preview && <Changes result={preview.result} />}
       </Form>
     </Dialog>
-  );
-}
-
-function UploadField({ file, onChange }: { file: File | null; onChange: (file: File | null) => void }) {
-  const input = useRef<HTMLInputElement>(null);
-  const remove = (): void => {
-    if (input.current) input.current.value = "";
-    input.current?.focus();
-    onChange(null);
-  };
-  return (
-    <Field name={file ? "Content" : "Upload"} label={file ? "File to upload" : "Or upload it"}>
-      {(control) => (
-        <div class="variables-upload">
-          <input
-            {...control}
-            ref={input}
-            type="file"
-            onChange={(event) => onChange(event.currentTarget.files?.[0] ?? null)}
-          />
-          {file && (
-            <button type="button" onClick={remove}>
-              Remove
-            </button>
-          )}
-        </div>
-      )}
-    </Field>
   );
 }
 

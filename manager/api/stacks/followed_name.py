@@ -12,15 +12,17 @@ from common.api.response_values import optional_struct_json, struct_json
 from common.auth.caller import DEPLOY, Caller
 from common.compose.names import check_stack_name
 from common.compose.variables import check_stored_variables
-from common.errors import InvalidArgument, errors_of_field
+from common.errors import Conflict, InvalidArgument, ShoalError, errors_of_field
 from common.fs.gitsource import split_git_login
 from common.ids import random_object_id
 from common.model import SECOND, GitOpsSource, Stack, StackSpec
 from common.protocol.gitops_api import BuildEvent, DeployCommitRequest, PollRepositoryRequest
 from common.responses.stacks import (
+    ExampleVariableJson,
     FollowedFilesJson,
     FollowedNameJson,
     FollowedProjectJson,
+    FoundDockerfileJson,
     GitOpsSourceJson,
     ProjectVariableJson,
 )
@@ -29,11 +31,17 @@ from manager.api.stacks.stacks import PATH
 from manager.context import Context
 from manager.local_daemon import LocalDaemonClient
 from manager.stacks.gitops.commit_role import describe_commit_role
-from manager.stacks.gitops.followed_name import choose_followed_name, has_stack
+from manager.stacks.gitops.followed_name import (
+    AmbiguousStackName,
+    choose_followed_name,
+    has_stack,
+    is_unused_directory_name,
+)
 from manager.stacks.gitops.gitops import check_can_follow, create_poll_request, validate_gitops_settings
 from manager.stacks.gitops.logins import find_login
 from manager.stacks.gitops.settings_update import FollowUpdate, check_settings_unchanged
 from manager.stacks.revisions import find_stack
+from manager.store.base import StoreView
 
 FILE_LOOKUP_TIMEOUT = 60 * SECOND
 
@@ -99,8 +107,23 @@ class FollowedNameApi(Endpoints):
 
         source = body.settings.apply_to(None)
         default = check_stack_name(derive_project_name(source.url))
-        read_name = partial(self._read_project_name, default, login=body.settings.login, inspection=body)
-        return await choose_followed_name(self._context.view, default, source, read_name)
+        read_name = partial(self._suggest_name, default, inspection=body)
+        try:
+            return await choose_followed_name(self._context.view, default, source, read_name)
+        except AmbiguousStackName as error:
+            raise Conflict(f"{error.cause}: enter {', '.join(error.choices)} or a new name") from None
+
+    async def _suggest_name(self, default: str, source: GitOpsSource, inspection: InspectionRequest) -> str:
+        """Return the project's name for the form. Unlike the command, it prefers `default` to a name such as "docker"."""
+        events = await self._look_up_name(default, source, inspection.settings.login, inspection)
+        if _find_error_field(events):  # no compose file is selected, which the description of the project reports
+            return default
+        name = "".join(event.project_name for event in events)
+        if not name:
+            cause = _join_errors(events)
+            raise InvalidArgument(f"cannot read the project's name: {cause}\nCorrect that, or enter a stack name.")
+        is_generic = is_unused_directory_name(self._context.view, name, f"{source.path}:{inspection.compose_files}")
+        return default if is_generic else name
 
     async def _describe_project(self, name: str, body: InspectionRequest) -> FollowedProjectJson:
         view = self._context.view
@@ -110,10 +133,11 @@ class FollowedNameApi(Endpoints):
         source = body.settings.apply_to(stack.follow)
         if body.key:
             source = replace(source, secret="")
-        check_can_follow(view, name, source)
+        _check_form_settings(view, name, source)
 
         events = await self._read_checkout(name, source, body.settings.login, finds_files=True, inspection=body)
         view = self._context.view
+        dockerfile = next((event.dockerfile for event in events if event.dockerfile), None)
         return {
             "Name": name,
             "Exists": has_stack(view, name),
@@ -126,16 +150,24 @@ class FollowedNameApi(Endpoints):
             "Variables": [struct_json(event.variable, ProjectVariableJson) for event in events if event.variable],
             "MissingEnvFiles": [event.missing_env_file for event in events if event.missing_env_file],
             "ProjectError": _join_errors(events),
+            "ProjectErrorField": _find_error_field(events),
+            "RawEnvFiles": [event.raw_env_file for event in events if event.raw_env_file],
+            "Examples": [struct_json(event.example, ExampleVariableJson) for event in events if event.example],
+            "FoundComposeFiles": [event.found_compose_file for event in events if event.found_compose_file],
+            "Dockerfile": optional_struct_json(dockerfile, FoundDockerfileJson),
         }
 
-    async def _read_project_name(
+    async def _look_up_name(
         self, default: str, source: GitOpsSource, login: str, inspection: InspectionRequest | None = None
-    ) -> str:
+    ) -> list[BuildEvent]:
         followers = (
             stack for stack in self._context.view.all(Stack) if stack.follow and stack.follow.url == source.url
         )
         login = login or find_login(followers, source.url, self._context.vault)
-        events = await self._read_checkout(default, source, login, finds_files=False, inspection=inspection)
+        return await self._read_checkout(default, source, login, finds_files=False, inspection=inspection)
+
+    async def _read_project_name(self, default: str, source: GitOpsSource, login: str) -> str:
+        events = await self._look_up_name(default, source, login)
         for event in events:
             if event.project_name:
                 return event.project_name
@@ -189,15 +221,29 @@ class FollowedNameApi(Endpoints):
         return events
 
 
+def _check_form_settings(view: StoreView, name: str, source: GitOpsSource) -> None:
+    try:
+        check_can_follow(view, name, source)
+    except ShoalError as error:
+        if error.field != "User":
+            raise
+        message = f"{source.user} is not a deploy user of stack {name}: add or edit that user under Users"
+        raise type(error)(message, field=error.field) from None
+
+
 def _check_checked_out(events: list[BuildEvent], *, has_key: bool) -> None:
     if any(event.source for event in events):
         return
-    field = next((event.error_field for event in events if event.error_field), "URL")
+    field = _find_error_field(events) or "URL"
     if field == "Key" and not has_key:  # the daemon's advice is for the command line
         raise InvalidArgument(
             "the repository requires credentials, or does not exist: provide them, or correct the URL", field=field
         )
     raise InvalidArgument(_join_errors(events), field=field)
+
+
+def _find_error_field(events: list[BuildEvent]) -> str:
+    return next((event.error_field for event in events if event.error_field), "")
 
 
 def _join_errors(events: list[BuildEvent]) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
@@ -14,6 +15,20 @@ from manager.store.base import StoreView
 
 ReadProjectName = Callable[[GitOpsSource], Awaitable[str]]
 
+# Directories that hold a project's compose files, and say nothing about the project.
+_GENERIC_DIRECTORIES = frozenset(
+    {"docker", "compose", "docker-compose", "deploy", "deployment", "infra", "ops", "prod", "production"}
+)
+
+
+class AmbiguousStackName(Conflict):
+    """Reports that the user has to name the stack. `cause` and `choices` let a form say so without the command's flags."""
+
+    def __init__(self, cause: str, choices: list[str], advice: str) -> None:
+        super().__init__(f"{cause}: {advice}")
+        self.cause = cause
+        self.choices = choices
+
 
 async def choose_followed_name(view: StoreView, default: str, source: GitOpsSource, read_name: ReadProjectName) -> str:
     """Return the stack whose settings the request changes, or the name of a new one. Raises Conflict, InvalidArgument."""
@@ -24,7 +39,8 @@ async def choose_followed_name(view: StoreView, default: str, source: GitOpsSour
         if is_repeated or name == await read_name(replace(own, secret=source.secret or own.secret)):
             names.append(name)
     if len(names) > 1:
-        raise Conflict(f"stacks {', '.join(sorted(names))} follow this repository: choose one with -p")
+        names.sort()
+        raise AmbiguousStackName(f"stacks {', '.join(names)} follow this repository", names, "choose one with -p")
     if names:
         return names[0]
 
@@ -53,20 +69,28 @@ def _check_project_name(view: StoreView, default: str, source: GitOpsSource, nam
     if name == default:
         return
     if not has_stack(view, name):
+        advice = f"pass -p {default} or -p {name}"
         if has_stack(view, default):
-            raise Conflict(f"the project is named {name}, but stack {default} exists: pass -p {default} or -p {name}")
-        if _has_data(view, default) and not _has_data(view, name):
-            raise Conflict(
-                f"the project is named {name}, but the cluster has volumes or variables of stack {default}: "
-                f"pass -p {default} or -p {name}"
+            raise AmbiguousStackName(
+                f"the project is named {name}, but stack {default} exists", [default, name], advice
             )
+        if _has_data(view, default) and not _has_data(view, name):
+            cause = f"the project is named {name}, but the cluster has volumes or variables of stack {default}"
+            raise AmbiguousStackName(cause, [default, name], advice)
         return
 
     stack = find_stack(view, name)
     follows_another = stack is not None and stack.follow is not None and stack.follow.url != source.url
     is_directory_name = name in posixpath.normpath(source.path).lower().split("/")  # such as "deploy"
     if follows_another or is_directory_name:
-        raise Conflict(f"stack {name} exists, and may be another project: pass -p {name} to update it, or another name")
+        advice = f"pass -p {name} to update it, or another name"
+        raise AmbiguousStackName(f"stack {name} exists, and may be another project", [name], advice)
+
+
+def is_unused_directory_name(view: StoreView, name: str, paths: str) -> bool:
+    """Return whether `name` only repeats a directory such as docker/ in `paths`, and no stack or data has that name yet."""
+    directories = {part.lstrip(".") for part in re.split("[/:]", paths.lower())}
+    return name in _GENERIC_DIRECTORIES & directories and not has_stack(view, name) and not _has_data(view, name)
 
 
 def has_stack(view: StoreView, name: str) -> bool:

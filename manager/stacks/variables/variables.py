@@ -21,13 +21,15 @@ from common.compose.variables import (
     digest_value,
     find_variable_keys,
     is_project_key,
+    is_variable_name,
     plain_key,
     project_variables,
+    split_variable_key,
     variable_key,
     with_imported_file,
     with_plain_keys,
 )
-from common.errors import Conflict, InvalidArgument, NotFound, Unavailable
+from common.errors import Conflict, InvalidArgument, NotFound, Unavailable, errors_of_field
 from common.ids import random_object_id
 from common.model import StackSpec, StackVariables
 from common.model.feature_gates import ENV_FILES, STACK_VARIABLES
@@ -107,7 +109,8 @@ def update_variables(stack: str, stored: VariableSet, update: VariablesUpdate) -
     expressions = without_variables(stored.expressions, with_plain_keys(removed))
 
     if update.file is None:
-        named = find_variable_keys(stored.values, update.values, stored.empty_files)
+        named = [*find_variable_keys(stored.values, update.values, stored.empty_files)]
+        _check_values(update.values)
         assigned = {key: name for name, key in named if not _follows_namesake(key, name, stored)}
         values |= {key: update.values[name] for key, name in assigned.items()}
     else:
@@ -134,6 +137,14 @@ def update_variables(stack: str, stored: VariableSet, update: VariablesUpdate) -
         empty_files=_add_empty_file(stored.empty_files, update),
         inherited_keys=stored.inherited_keys.difference(with_plain_keys(assigned)),
     )
+
+
+def _check_values(values: Mapping[str, str]) -> None:
+    """Attribute an invalid value to the field Set.NAME. An invalid name is not safe in a header."""
+    for key, value in values.items():
+        _, name = split_variable_key(key)
+        with errors_of_field(f"Set.{name}" if is_variable_name(name) else "Set"):
+            check_variable(name, value)
 
 
 def _add_empty_file(files: Sequence[str], update: VariablesUpdate) -> Sequence[str]:

@@ -51,3 +51,27 @@ def test_defaults_and_sources_are_listed_without_values(tmp_path: Path) -> None:
         {"Variable": {"Name": "D", "Required": False, "Default": "", "Source": "cluster"}},
         {"MissingEnvFile": "web.env"},
     ]
+
+
+@pytest.mark.parametrize(
+    ("stored", "is_missing"),
+    [({}, True), ({"COMPOSE_FILE": "compose.yaml"}, True), ({"A": "1"}, True), ({".env:A": "1"}, False)],
+)
+def test_only_an_import_replaces_a_missing_dotenv(tmp_path: Path, stored: dict[str, str], is_missing: bool) -> None:
+    events = describe_checkout(tmp_path, with_web("env_file: .env"), **stored)
+    assert ({"MissingEnvFile": ".env"} in events) == is_missing
+
+
+@pytest.mark.parametrize(("settings", "names"), [("env_file: .env", ["A", "B"]), ("user: $B", ["B"])])
+def test_example_adds_the_variables_that_reach_a_service(tmp_path: Path, settings: str, names: list[str]) -> None:
+    example = "\ufeff# Copy this file\r\nexport A='pa$s'\r\nB=\r\nC='unbalanced\r\n"
+    events = describe_checkout(tmp_path, with_web(settings) | {".env.example": example})
+    assert [event["Variable"]["Name"] for event in events if "Variable" in event] == names
+    assert [event["Example"] for event in events if "Example" in event] == [
+        {"File": ".env.example", "Name": "A", "Value": "pa$s"},
+        {"File": ".env.example", "Name": "B", "Value": ""},
+    ]
+
+
+def test_raw_env_files_are_named(tmp_path: Path) -> None:
+    assert {"RawEnvFile": "a.env"} in describe_checkout(tmp_path, with_web("env_file: [{path: a.env, format: raw}]"))

@@ -57,6 +57,7 @@ import manager.api.data_path.encryption
 import manager.api.previews
 import manager.api.services.job_runs
 import manager.api.services.start_stop
+import manager.api.stacks.connect
 import manager.api.stacks.followed_name
 import manager.api.stacks.stack_removal
 import manager.api.status.summaries
@@ -345,6 +346,7 @@ MESSAGES: dict[str, Any] = {
     "Git deploy request": common.protocol.gitops_api.DeployCommitRequest,
     "Git deploy event": common.protocol.gitops_api.BuildEvent,
     "follow update": manager.stacks.gitops.settings_update.FollowUpdate,
+    "connect request": manager.api.stacks.connect.ConnectRequest,
     "repository inspection request": manager.api.stacks.followed_name.InspectionRequest,
     "data loss warnings": common.protocol.node_data.DataLossWarnings,
     "init result": common.protocol.node_data.InitResult,

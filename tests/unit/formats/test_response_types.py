@@ -14,7 +14,7 @@ from common.model.user import User
 from common.net.store_api import StoreLocation
 from common.protocol import checkup, compose_import_api, node_data, registry_api, slot_pins, users_api
 from common.protocol.doctor import NetworkDiagnosis
-from common.protocol.gitops_api import ProjectVariable
+from common.protocol.gitops_api import ExampleVariable, FoundDockerfile, ProjectVariable
 from common.protocol.project_files_api import CheckFilesResponse
 from common.responses import backups, doctor, imports, nodes, notifications, registry, services, stacks, users
 from common.responses.cluster import StoreLocationJson
@@ -50,6 +50,8 @@ STRUCTS = {
     RestartsJson: RecentRestarts,
     services.PinListingJson: slot_pins.PinListing,
     services.RepinJson: slot_pins.RepinResult,
+    stacks.ExampleVariableJson: ExampleVariable,
+    stacks.FoundDockerfileJson: FoundDockerfile,
     stacks.GitOpsSourceJson: GitOpsSource,
     stacks.OriginJson: ProjectOrigin,
     stacks.ProjectVariableJson: ProjectVariable,

@@ -341,7 +341,7 @@ class BackupOperations:
         snapshot = select_backup_snapshot(await repository.list_snapshots(name), name, query, command)
 
         warning = self._describe_shortage(name, await repository.restore_size(snapshot), use_reserve=use_reserve)
-        plan = RestorePlan(**asdict(snapshot), warnings=[warning] if warning else [])
+        plan = RestorePlan(**asdict(snapshot), warnings=[warning] if warning else [], may_not_fit=bool(warning))
         try:
             RestoreSpaceGuard(self.settings.root / "volumes", None, use_reserve=use_reserve).check()
         except NoSpace as error:
