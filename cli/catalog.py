@@ -283,6 +283,7 @@ STACK_WEBHOOK = {
 
 STACK = {
     "builds": CommandEntry(f"{_STACK}.history:builds", "List the builds of a followed repository", ""),
+    "cancel": CommandEntry(f"{_STACK}.cancel:cancel", "Cancel the build of a followed repository's commit"),
     "config": CommandEntry(f"{_STACK}.deploy:config", "Show a compose file after merging and interpolation"),
     "deploy": CommandEntry(f"{_STACK}.deploy:deploy", "Deploy a stack from a compose file, or update it"),
     "diff": CommandEntry(f"{_STACK}.revisions:diff", "Compare two revisions of a stack"),

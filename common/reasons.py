@@ -57,6 +57,8 @@ class ErrorCode(StrEnum):
     STALE_REVISION = "stale_revision"  # rejects a deploy, which the client then checks again
     PREVIEW_REMOVING = "preview_removing"  # its name is available again soon
     TOO_MANY_FAILED_SIGN_INS = "too_many_failed_sign_ins"  # replaces status 401 at the dashboard's domain
+    CHECKOUT_REQUIRED = "checkout_required"  # only a deploy from the project's files can apply the variables
+    STALE_REVIEW = "stale_review"  # rejects an approval, whose changes the admin then reviews again
     NO_SUCH_STACK = "no_such_stack"
     NO_SUCH_CONTAINER = "no_such_container"
     NO_SUCH_IMAGE = "no_such_image"

@@ -40,7 +40,7 @@ def request_poll(
         _report_confirmation(stack, requested.get("ConfirmedCommit"))
 
     request = requested["Request"]
-    while (state := _fetch_state(client, stack))["SyncsServed"] < request:
+    while (state := fetch_builds(client, stack))["SyncsServed"] < request:
         client.clock.sleep(_POLL_INTERVAL)
     if state["PollError"]:
         raise CliError(state["PollError"])
@@ -62,7 +62,7 @@ def wait_for_build(client: DaemonClient, stack: str, number: int) -> BuildJson:
     """Print the build's log, and that of any newer build that cancels it. Return the one that deployed. Raises CliError."""
     while (build := _follow_log(client, stack, number))["Status"] == "canceled":
         message = f"build {number} was canceled: {build['Error']}"
-        latest = _fetch_state(client, stack)["Builds"][-1]["Number"]
+        latest = fetch_builds(client, stack)["Builds"][-1]["Number"]
         if latest == number:
             raise CliError(message)
         echo(f"WARNING: {message}", err=True)
@@ -73,7 +73,7 @@ def wait_for_build(client: DaemonClient, stack: str, number: int) -> BuildJson:
     return build
 
 
-def _fetch_state(client: DaemonClient, stack: str) -> BuildListJson:
+def fetch_builds(client: DaemonClient, stack: str) -> BuildListJson:
     state: BuildListJson = client.get(builds_api_path(stack))
     if not state["Following"]:
         raise CliError(f"stack {stack} does not follow a repository: run `shoal stack follow` first")

@@ -222,6 +222,9 @@ GET    /shoal/v1/cluster/stacks/{name}               deploy view         manager
 POST   /shoal/v1/cluster/stacks/{name}               deploy
 GET    /shoal/v1/cluster/stacks/{name}/builds        deploy view         managers
 GET    /shoal/v1/cluster/stacks/{name}/builds/{id}   deploy              managers
+POST   /shoal/v1/cluster/stacks/{name}/builds/{id}/cancel deploy          managers
+GET    /shoal/v1/cluster/stacks/{name}/review                            managers
+POST   /shoal/v1/cluster/stacks/{name}/review/approve                    managers
 POST   /shoal/v1/cluster/stacks/{name}/sync          deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/down          deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/down/plan     deploy              managers

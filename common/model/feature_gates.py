@@ -79,6 +79,7 @@ OFFERED_PROMISES = "offered promises"  # an older primary fences its tasks while
 STRICT_STACKS = (
     "strict stacks"  # an older manager would drop `StackVariables.is_strict` and `StackBuild.confirmed_commit`
 )
+BUILD_CANCELS = "build cancels"  # an older leader would build a canceled commit again after its next poll
 GIT_LOGINS = "Git logins"  # an older manager would drop `Stack.sealed_login`
 STACK_WEBHOOKS = "stack webhooks"  # an older manager would drop `Stack.webhook_secret`
 SIDECARS = "sidecar groups"  # an older manager would separate them, and an older node would not order their stops
@@ -103,6 +104,7 @@ SUPPORTED_FEATURES = [
     VARIABLE_REFERENCES,
     EMPTY_ENV_FILES,
     STACK_BUILDS,
+    BUILD_CANCELS,
     GIT_LOGINS,
     STACK_WEBHOOKS,
     REPOSITORY_REPORTS,

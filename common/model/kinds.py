@@ -57,7 +57,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
     model.Task: StoredKind(label="tasks"),
     model.Stack: StoredKind(
         label="stacks",
-        audited=("revisions", "follow", "webhook_secret", "sync_requests"),
+        audited=("revisions", "follow", "webhook_secret", "sync_requests", "canceled_build"),
         encrypted=(
             "revisions.templates",
             "revisions.service_files.template",

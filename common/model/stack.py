@@ -356,6 +356,13 @@ class StackProject(Spec, frozen=True, kw_only=True):
     has_named_files: bool = False
 
 
+class UnapprovedDeploys(Spec, frozen=True, kw_only=True):
+    """Records for a review the compose files from before the deploys of deploy users, and the digests that they have added."""
+
+    former_files: list[str] = []
+    digests: list[str] = []
+
+
 class Stack(Object, frozen=True, kw_only=True):
     """Stores a stack.
 
@@ -374,7 +381,8 @@ class Stack(Object, frozen=True, kw_only=True):
     - `projects`: see manager/stacks/services/projects.py. Versions before 0.8.0 do not record them.
     - `ended_jobs`: see manager/state/stacks/ended_jobs.py. Versions before 0.8.0 do not record them.
     - `checked_paths`: see manager/stacks/paths/checked_paths.py. Versions before 0.8.0 do not record them.
-    - `unapproved_user`: see manager/state/access/commit_inputs.py.
+    - `unapproved_user`, `unapproved_deploys`: see manager/state/access/commit_inputs.py.
+    - `canceled_build`: the number of the last build that a user has canceled.
     - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/deploys/reported_notes.py).
     - `is_new_follow`: no commit was deployed since the stack started to follow. Versions before 0.6.0 do not record it.
     """
@@ -405,6 +413,8 @@ class Stack(Object, frozen=True, kw_only=True):
     webhook_secret: bytes = b""
     webhook_called_at: datetime | None = None
     has_webhook_call: bool = False
+    unapproved_deploys: UnapprovedDeploys | None = None
+    canceled_build: int = 0
 
     @property
     def current_revision(self) -> Revision:

@@ -76,6 +76,7 @@ class StackVariables(Object, frozen=True, kw_only=True):
     removed_services: list[RemovedService] = []  # see manager/stacks/services/removed_services.py
     is_strict: bool = False  # see common/strict.py
     checked_paths: dict[str, bool] = {}  # see manager/stacks/paths/checked_paths.py
+    unapproved_keys: list[str] | None = None  # those that deploy users have set or removed, or None if unknown
 
     @property
     def is_empty(self) -> bool:

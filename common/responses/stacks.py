@@ -66,6 +66,7 @@ class HistoryEntryJson(TypedDict):
     Note: NotRequired[str]
     Message: NotRequired[str]
     Changes: NotRequired[list[str] | None]
+    RetryAt: NotRequired[Timestamp]  # only if another attempt of the build is pending
 
 
 class ServingJson(TypedDict):
@@ -119,6 +120,7 @@ class StackSummaryJson(StackOriginsJson, total=False):
 class CommitRoleJson(TypedDict):
     Role: str
     Description: str
+    RestrictingUser: NotRequired[str]  # only if the changes of this deploy user await approval
 
 
 class GitOpsStateJson(TypedDict, total=False):

@@ -72,6 +72,13 @@ class ClusterStatusJson(TypedDict):
     LastBackupAt: Timestamp | None
 
 
+class DeployProblemJson(TypedDict):
+    Kind: str
+    Build: int
+    Commit: str
+    RestrictingUser: str
+
+
 class ProblemJson(TypedDict):
     Level: str
     Check: str
@@ -79,6 +86,7 @@ class ProblemJson(TypedDict):
     SubjectType: NotRequired[str]
     Stack: NotRequired[str]
     InProgress: NotRequired[bool]
+    DeployProblem: NotRequired[DeployProblemJson]
     Text: str
     Remedy: str
 

@@ -121,6 +121,25 @@ class Kind(Enum):
     PUBLISHED_DATABASE = KindSpec(SubjectType.SERVICE, "", "ports", category=Category.ADVICE)
 
 
+class DeployProblemKind(StrEnum):
+    POLL_FAILED = "poll_failed"
+    BUILD_FAILED = "build_failed"
+    COMMIT_BLOCKED = "commit_blocked"
+    ROLLED_BACK = "rolled_back"
+
+
+class DeployProblem(NamedTuple):
+    """Identifies a followed stack's problem for which a form of `stack sync` is the remedy, so that the dashboard can offer it.
+
+    `restricting_user` is the deploy user whose changes await approval, if any.
+    """
+
+    kind: DeployProblemKind
+    build: int = 0
+    commit: str = ""
+    restricting_user: str = ""
+
+
 class Finding(NamedTuple):
     """Describes one problem. `level` is ERROR or WARNING, and `subject` is the name of the affected object, if there is one.
 
@@ -134,6 +153,7 @@ class Finding(NamedTuple):
     remedy: str = ""
     stack: str = ""
     alert_subject: str | None = None
+    deploy_problem: DeployProblem | None = None
 
     @classmethod
     def from_doctor_finding(cls, kind: Kind, subject: str, finding: DoctorFinding) -> Finding:

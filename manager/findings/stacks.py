@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from common.model import Revision, Service, Stack
-from common.model.stack import FAILED, ROLLED_BACK
+from common.model.stack import FAILED, ROLLED_BACK, StackBuild
 from common.protocol.checkup import WARNING
 from common.protocol.gitops_api import CHANGED_HOST_KEY_ADVICE
 from common.text.commits import format_commit
-from manager.findings.finding import Finding, Kind
+from manager.findings.finding import DeployProblem, DeployProblemKind, Finding, Kind
 from manager.findings.overdue import describe_last_git_poll
 from manager.stacks.gitops.builds import find_blocked_commit, find_failing_build
 from manager.stacks.gitops.follow_user import has_lost_user
@@ -33,18 +33,34 @@ def _sync_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
         cause = stack.sync_error.replace(f": {CHANGED_HOST_KEY_ADVICE}", "")
         text = f"stack {name} cannot poll its repository: {cause}{describe_last_git_poll(view, stack.id)}"
         remedy = _describe_poll_remedy(stack)
-        yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, f"{STACK_ALERT_PREFIX}{name}")
+        problem = None if _has_changed_host_key(stack) else DeployProblem(DeployProblemKind.POLL_FAILED)
+        yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, f"{STACK_ALERT_PREFIX}{name}", problem)
 
     if build := find_failing_build(stack):
         commit = format_commit(build.source.commit, build.source.subject)
         text = f"stack {name} cannot deploy commit {commit}: {build.error}"
         alert_subject = f"{STACK_ALERT_PREFIX}{name} at {format_commit(build.source.commit)}"
-        yield Finding(Kind.DEPLOY, WARNING, name, text, _describe_sync_remedy(view, stack), name, alert_subject)
+        remedy = _describe_sync_remedy(view, stack)
+        problem = _identify_build_problem(view, stack, build)
+        yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, alert_subject, problem)
+
+
+def _identify_build_problem(view: StoreView, stack: Stack, build: StackBuild) -> DeployProblem | None:
+    if has_lost_user(view, stack):
+        return None
+    if find_blocked_commit(stack):
+        return DeployProblem(DeployProblemKind.COMMIT_BLOCKED, build.number, build.source.commit)
+    user = find_restricting_user(view, stack)
+    return DeployProblem(DeployProblemKind.BUILD_FAILED, build.number, build.source.commit, user)
+
+
+def _has_changed_host_key(stack: Stack) -> bool:
+    return CHANGED_HOST_KEY_ADVICE in stack.sync_error
 
 
 def _describe_poll_remedy(stack: Stack) -> str:
     name = stack.spec.name
-    if CHANGED_HOST_KEY_ADVICE not in stack.sync_error:
+    if not _has_changed_host_key(stack):
         return f"once it is accessible, run `shoal stack sync {name}`"
 
     user = f"--user {stack.follow.user} and " if stack.follow and stack.follow.user else ""
@@ -77,11 +93,13 @@ def _rollback_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
     cause = describe_revision(view, revision)
     origin = describe_origin(revision)
     remedy = "fix the cause, then deploy again"
+    problem = None
     if stack.follow and (build := find_latest_deploy(stack, revision).build):
         origin = f" from commit {format_commit(build.source.commit, build.source.subject)}"
         remedy = f"push a fix or correct a variable, then run `shoal stack sync {name}`"
+        problem = DeployProblem(DeployProblemKind.ROLLED_BACK, build.number, build.source.commit)
     text = f"revision {revision.number} of stack {name}{origin} failed: {cause}"
-    yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, min(services))
+    yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, min(services), problem)
 
 
 def describe_origin(revision: Revision) -> str:

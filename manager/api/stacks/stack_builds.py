@@ -1,4 +1,4 @@
-"""Endpoints that request a poll of a followed repository, and return the builds of its commits."""
+"""Endpoints that request a poll of a followed repository, return and cancel the builds of its commits, and approve changes."""
 
 from __future__ import annotations
 
@@ -11,24 +11,27 @@ from common.api import http
 from common.api.response_values import optional_timestamp_json, struct_json, timestamp_json
 from common.auth import caller
 from common.container_output import omit_container_output
-from common.errors import Forbidden, NotFound
+from common.errors import Forbidden, InvalidArgument, NotFound
 from common.model import Stack
-from common.model.feature_gates import STACK_BUILDS, STRICT_STACKS
+from common.model.feature_gates import BUILD_CANCELS, STACK_BUILDS, STRICT_STACKS
 from common.model.stack import StackBuild
 from common.reasons import ErrorCode
 from common.responses.builds import BuildJson, BuildListJson, BuildLogJson, SyncRequestedJson
 from common.responses.stacks import SourceJson
 from manager.api.base import Endpoints
-from manager.api.stacks.stacks import PATH
+from manager.api.stacks.stacks import PATH, revision_author
 from manager.stacks.gitops.build_log import BuildLog
-from manager.stacks.gitops.builds import confirm_commit, find_blocked_commit
+from manager.stacks.gitops.builds import cancel_build_for_user, confirm_commit, find_blocked_commit
 from manager.stacks.gitops.gitops import has_corrected_inputs, require_followed_stack
+from manager.stacks.gitops.review import check_review_current, describe_review
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.revisions import find_stack
 from manager.state.access.commit_inputs import approve_variables
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import check_stack_access
 from manager.validation.version_skew import check_managers_support
+
+MAX_USER_LENGTH = 200  # characters
 
 
 class StackBuildsApi(Endpoints):
@@ -37,6 +40,9 @@ class StackBuildsApi(Endpoints):
             web.post(f"{PATH}/{{name}}/sync", self.request_sync),
             web.get(f"{PATH}/{{name}}/builds", self.list_builds),
             web.get(f"{PATH}/{{name}}/builds/{{id}}", self.inspect_build),
+            web.post(f"{PATH}/{{name}}/builds/{{id}}/cancel", self.cancel_build),
+            web.get(f"{PATH}/{{name}}/review", self.show_review),
+            web.post(f"{PATH}/{{name}}/review/approve", self.approve_review),
         ]
 
     async def request_sync(self, request: web.Request) -> web.Response:
@@ -56,17 +62,46 @@ class StackBuildsApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], SyncRequestedJson]:
             check_managers_support(view, STACK_BUILDS, "`stack sync`")
             stack = require_followed_stack(view, name)
-            if force or has_corrected_inputs(view, stack):
-                stack = replace(stack, commit="")
-            stack = replace(stack, sync_requests=stack.sync_requests + 1)
-            variables: list[Change] = []
-            if approve:
-                stack = replace(stack, unapproved_user="")
-                variables = approve_variables(view, stack)
-            response: SyncRequestedJson = {"Request": stack.sync_requests}
-            if yes:
-                stack, response["ConfirmedCommit"] = _confirm_blocked_commit(view, stack)
-            return [PutObject(stack), *variables], response
+            return _request_poll(view, stack, force=force, approve=approve, yes=yes)
+
+        return http.json_response(await self._context.transact(build))
+
+    async def show_review(self, request: web.Request) -> web.Response:
+        await self._context.store.barrier()
+        view = self._context.view
+        stack = require_followed_stack(view, request.match_info["name"])
+        response = http.json_response(describe_review(view, stack, self._context.vault))
+        response.headers["Cache-Control"] = "no-store"
+        return response
+
+    async def approve_review(self, request: web.Request) -> web.Response:
+        """Sync with `approve`, unless something has changed since the review with this `fingerprint`.
+
+        It is not a parameter of the sync, because an older manager would ignore that, and approve anyway.
+        """
+        fingerprint = request.query.get("fingerprint")
+        if not fingerprint:
+            raise InvalidArgument("the parameter fingerprint is missing: pass the Fingerprint of the review")
+
+        def build(view: StoreView) -> tuple[Sequence[Change], SyncRequestedJson]:
+            stack = require_followed_stack(view, request.match_info["name"])
+            check_review_current(view, stack, fingerprint)
+            return _request_poll(view, stack, approve=True)
+
+        return http.json_response(await self._context.transact(build))
+
+    async def cancel_build(self, request: web.Request) -> web.Response:
+        """Cancel an unfinished build, and return it. The leader then stops its processes. `by` names a local caller."""
+        name = request.match_info["name"]
+        check_stack_access(name, caller.current_caller())
+        user = revision_author(request.query.get("by", "")) or caller.current_caller().name
+
+        def build(view: StoreView) -> tuple[Sequence[Change], BuildJson]:
+            check_managers_support(view, BUILD_CANCELS, "canceling builds")
+            stack = require_followed_stack(view, name)
+            requested = _require_build(stack, request.match_info["id"])
+            stack = cancel_build_for_user(stack, requested, user[:MAX_USER_LENGTH], view.now)
+            return [PutObject(stack)], _build_json(stack, stack.builds[-1])
 
         return http.json_response(await self._context.transact(build))
 
@@ -85,14 +120,10 @@ class StackBuildsApi(Endpoints):
     async def inspect_build(self, request: web.Request) -> web.Response:
         """Return a build with its `Log`. To get only what is new, pass an earlier response's `LogSize` as `offset`."""
         stack = self._require_stack(request)
-        number = request.match_info["id"]
-        builds = {str(build.number): build for build in stack.builds}
-        if number not in builds:
-            raise NotFound(f"stack {stack.spec.name} has no build {number} (available: {', '.join(builds) or 'none'})")
-
+        build = _require_build(stack, request.match_info["id"])
         offset = max(http.query_int(request, "offset") or 0, 0)
-        log = BuildLog(self._context.vault, stack.id, builds[number])
-        response: BuildLogJson = {**_build_json(stack, builds[number]), "Log": log.read(offset)}
+        log = BuildLog(self._context.vault, stack.id, build)
+        response: BuildLogJson = {**_build_json(stack, build), "Log": log.read(offset)}
         return http.json_response(response)
 
     def _require_stack(self, request: web.Request) -> Stack:
@@ -101,6 +132,29 @@ class StackBuildsApi(Endpoints):
         if stack is None:
             raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
         return stack
+
+
+def _require_build(stack: Stack, number: str) -> StackBuild:
+    builds = {str(build.number): build for build in stack.builds}
+    if number not in builds:
+        raise NotFound(f"stack {stack.spec.name} has no build {number} (available: {', '.join(builds) or 'none'})")
+    return builds[number]
+
+
+def _request_poll(
+    view: StoreView, stack: Stack, *, force: bool = False, approve: bool = False, yes: bool = False
+) -> tuple[Sequence[Change], SyncRequestedJson]:
+    if force or has_corrected_inputs(view, stack):
+        stack = replace(stack, commit="")
+    stack = replace(stack, sync_requests=stack.sync_requests + 1)
+    variables: list[Change] = []
+    if approve:
+        stack = replace(stack, unapproved_user="", unapproved_deploys=None)
+        variables = approve_variables(view, stack)
+    response: SyncRequestedJson = {"Request": stack.sync_requests}
+    if yes:
+        stack, response["ConfirmedCommit"] = _confirm_blocked_commit(view, stack)
+    return [PutObject(stack), *variables], response
 
 
 def _confirm_blocked_commit(view: StoreView, stack: Stack) -> tuple[Stack, str]:

@@ -137,7 +137,8 @@ class StacksApi(Endpoints):
     async def inspect(self, request: web.Request) -> web.Response:
         """Return a stack with its retained revisions, excluding the contents of secrets and configs.
 
-        `projects=0` also excludes the revisions' projects, and `summary=1` the whole history.
+        `projects=0` also excludes the revisions' projects, and `summary=1` the whole history. `output=1` adds the
+        output of failed tasks to the current revision's message.
         """
         view, name = self._context.view, request.match_info["name"]
         stack, services = find_stack(view, name), len(view.find(Service, "stack", name))
@@ -159,7 +160,10 @@ class StacksApi(Endpoints):
             return http.json_response(summary)
         with_projects = http.query_bool(request, "projects", default=True)
         serving = describe_serving(view, stack) if stack else []
-        revisions = await build_stack_history(view, stack, with_projects=with_projects) if stack else []
+        with_output = http.query_bool(request, "output")
+        revisions = []
+        if stack:
+            revisions = await build_stack_history(view, stack, with_projects=with_projects, with_output=with_output)
         detail: StackDetailJson = {
             **_stack_json(stack, name, services),
             "Revisions": revisions,

@@ -204,7 +204,7 @@ def _service_levels(findings: Sequence[Finding]) -> dict[str, str]:
 
 def _finding_json(finding: Finding, visible_stacks: set[str]) -> ProblemJson:
     kind = finding.kind.value
-    return {
+    described: ProblemJson = {
         "Level": finding.level,
         "Check": kind.check,
         "Subject": finding.subject,
@@ -214,6 +214,14 @@ def _finding_json(finding: Finding, visible_stacks: set[str]) -> ProblemJson:
         "Text": f"{finding.node}: {finding.text}" if finding.node else finding.text,
         "Remedy": finding.remedy,
     }
+    if problem := finding.deploy_problem:
+        described["DeployProblem"] = {
+            "Kind": problem.kind,
+            "Build": problem.build,
+            "Commit": problem.commit,
+            "RestrictingUser": problem.restricting_user,
+        }
+    return described
 
 
 def _blocked_failovers_json(view: StoreView, stack_name: str) -> list[BlockedFailoverJson]:

@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from common.aio.backoff import backoff_delay
+from common.errors import Conflict
 from common.model import SECOND, Stack
 from common.model.stack import BUILDING, CANCELED, DEPLOYED, FAILED, QUEUED, RevisionSource, StackBuild
 from common.text.commits import format_commit
@@ -31,7 +32,7 @@ def find_attempt(stack: Stack | None, attempt: str) -> StackBuild | None:
 
 
 def queue_commit(stack: Stack, commit: str, now: datetime, *, retry: bool) -> Stack:
-    """Queue a build for the branch's latest commit, unless it has one. With `retry`, a failed one does not count."""
+    """Queue a build for the branch's latest commit, unless it has one. With `retry`, a failed or user-canceled one does not count."""
     if not _needs_build(stack, commit, retry=retry):
         return stack
     latest = stack.latest_build
@@ -64,6 +65,8 @@ def _add_build(stack: Stack, commit: str, now: datetime, *, is_confirmed: bool) 
 
 def _needs_build(stack: Stack, commit: str, *, retry: bool) -> bool:
     latest = stack.latest_build
+    if latest and latest.number == stack.canceled_build:
+        return commit != latest.source.commit or retry
     if latest is None or latest.status in (DEPLOYED, CANCELED):
         return commit != stack.commit
     return commit != latest.source.commit or (retry and latest.status == FAILED)
@@ -77,6 +80,28 @@ def cancel_build(stack: Stack, reason: str, now: datetime) -> Stack:
     if latest.status in (QUEUED, BUILDING):
         return with_build(stack, replace(latest, status=CANCELED, error=reason, finished_at=now))
     return with_build(stack, replace(latest, retry_at=None))
+
+
+def cancel_build_for_user(stack: Stack, build: StackBuild, user: str, now: datetime) -> Stack:
+    """Cancel a build that runs or waits for an attempt. Polls do not queue its commit again. Raises Conflict."""
+    latest = stack.latest_build
+    assert latest is not None
+    if build.number != latest.number or seconds_until_attempt(stack, now) is None:
+        message = f"cannot cancel build {build.number} of stack {stack.spec.name}: {_describe_end(build)}"
+        if build.number != latest.number:
+            message += f"; the latest build is {latest.number}"
+        raise Conflict(message)
+
+    canceled = replace(build, status=CANCELED, error=f"stopped by {user}", finished_at=now, retry_at=None)
+    return with_build(replace(stack, canceled_build=build.number), canceled)
+
+
+def _describe_end(build: StackBuild) -> str:
+    if build.status == DEPLOYED:
+        return f"it was already deployed as revision {build.revision}, which only a rollback undoes"
+    if build.status == CANCELED:
+        return f"it was already canceled ({build.error})"
+    return "it has failed, and no retry is pending"
 
 
 def seconds_until_attempt(stack: Stack, now: datetime) -> float | None:

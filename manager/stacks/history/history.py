@@ -16,12 +16,17 @@ from manager.state.stacks.progress import describe_revision
 from manager.store.base import StoreView
 
 
-async def build_stack_history(view: StoreView, stack: Stack, *, with_projects: bool) -> list[RevisionJson]:
+async def build_stack_history(
+    view: StoreView, stack: Stack, *, with_projects: bool, with_output: bool = False
+) -> list[RevisionJson]:
     """Return the revisions, oldest first, each with its `Status`, `Message` and `Changes`.
 
-    `Changes` is None if the preceding revision is no longer retained.
+    `Changes` is None if the preceding revision is no longer retained. `with_output` keeps the output of containers in the message
+    of the current revision, as the status does.
     """
     messages = [omit_container_output(describe_revision(view, revision)) for revision in stack.revisions]
+    if with_output and messages:
+        messages[-1] = describe_revision(view, stack.current_revision)
     changes = await asyncio.to_thread(_describe_changes, stack.revisions)
     return [
         {
@@ -58,6 +63,8 @@ def deploys_json(stack: Stack, revisions: list[RevisionJson]) -> list[HistoryEnt
         if deploy.build:
             entry |= {"Build": deploy.build.number, "By": "Git", "Note": ""}
             entry.setdefault("Message", deploy.build.error)
+            if deploy.build.retry_at:
+                entry["RetryAt"] = timestamp_json(deploy.build.retry_at)
         if deploy.is_repeat:
             entry |= {"Note": "no changes", "Changes": []}
         entries.append(entry)

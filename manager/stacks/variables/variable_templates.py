@@ -26,6 +26,7 @@ from common.composefile.commands import normalize_command
 from common.composefile.interpolate import interpolate, referenced_variables
 from common.errors import Conflict
 from common.model.stack import EnvFileTemplate, VariableTemplate
+from common.reasons import ErrorCode
 
 _ABSENT = object()
 
@@ -33,7 +34,8 @@ _ABSENT = object()
 class CheckoutRequired(Conflict):
     def __init__(self, reason: str) -> None:
         super().__init__(
-            f"{reason}: store the variables without --apply, and deploy the project with `shoal up` or `shoal stack sync`"
+            f"{reason}: store the variables without --apply, and deploy the project with `shoal up` or `shoal stack sync`",
+            code=ErrorCode.CHECKOUT_REQUIRED,
         )
 
 

@@ -31,6 +31,7 @@ CHANGING = {
     **dict.fromkeys(("start", "stop", "restart", "kill", "pause", "unpause", "rm"), "web"),
     **dict.fromkeys(("service approve", "service rm", "service rollback", "service run", "service update"), "web"),
     **dict.fromkeys(("stack rm", "stack sync"), "shop"),
+    "stack cancel": "--number 1 shop",
     **dict.fromkeys(("volume move", "volume choose"), "data node2"),
     **dict.fromkeys(("compose scale", "service scale"), "web=2"),
     **dict.fromkeys(("volume rm", "volume ack"), "data"),
