@@ -1,6 +1,7 @@
 import type { ComponentType } from "preact";
 import { useState } from "preact/hooks";
-import type { FollowSettings, StackDetails } from "../stacks/history";
+import type { CommitRole, FollowSettings, StackDetails } from "../stacks/history";
+import { ReviewButton } from "../stacks/review";
 import { PropertyList } from "../ui/property-list";
 import { isSshUrl } from "./commands";
 import { BranchDialog, CredentialsDialog, type EditProps, StopDialog } from "./edit-dialogs";
@@ -10,6 +11,11 @@ import "./connect.css";
 function credentialsAction({ URL, Secret }: FollowSettings): string {
   if (isSshUrl(URL)) return "Rotate key";
   return Secret ? "Rotate token" : "Add token";
+}
+
+function describeRole({ Description, RestrictingUser: user }: CommitRole): string {
+  if (!user) return Description;
+  return `Commits have the deploy role until an admin approves the changes of ${user}.`;
 }
 
 /** Shows the repository that a stack follows, if any, with the actions that edit its settings. */
@@ -27,11 +33,12 @@ export function FollowedRepository({ details }: { details: StackDetails }) {
               ["Branch", follow.Branch || "default branch"],
               ["Path", follow.ExplicitPath && follow.Path],
               ["Secret", follow.Secret],
-              ["Role", details.CommitRole?.Description],
+              ["Role", details.CommitRole && describeRole(details.CommitRole)],
             ]}
           />
           {canFollow() && (
             <div class="actions">
+              {details.CommitRole?.RestrictingUser && <ReviewButton stack={details.Name} class="primary" />}
               <button onClick={() => setEdit({ Dialog: BranchDialog, follow })}>Change branch</button>
               <button onClick={() => setEdit({ Dialog: CredentialsDialog, follow })}>
                 {credentialsAction(follow)}

@@ -8,6 +8,7 @@ import { fetchStackDetails, stackPath } from "../stacks/history";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { toast } from "../ui/toast";
+import { ApprovalWarning } from "../stacks/approval-warning";
 import { ComposeEditor } from "./editor";
 import { RevisionPicker } from "./revision-picker";
 import { PlanView } from "./plan";
@@ -183,6 +184,7 @@ export default function Deploy({ query }: PageProps) {
       </form>
       {pendingPlan && (
         <section class="deploy-plan" aria-label="Plan">
+          <ApprovalWarning stack={pendingPlan.plan.Name} change="a change of its images or compose files" />
           <PlanView plan={pendingPlan.plan} />
           {pendingPlan.plan.Changed && (
             <div class="actions">

@@ -32,6 +32,7 @@ export interface Plan {
   Changed: boolean;
   Steps: PlanStep[];
   Notes: string[];
+  RestoredVariables?: string[]; // the stored values that a rollback changes
   IndirectRestarts?: Record<string, number>;
 }
 

@@ -3,6 +3,14 @@ import type { Tone } from "../ui/status";
 
 export type SubjectType = "service" | "stack" | "volume" | "node" | "cluster";
 
+/** Identifies a followed stack's problem that a button can solve: DeployProblem in manager/findings/finding.py. */
+export interface DeployProblem {
+  Kind: string;
+  Build: number;
+  Commit: string;
+  RestrictingUser: string;
+}
+
 export interface Finding {
   Level: "error" | "warning";
   Check: string;
@@ -12,6 +20,7 @@ export interface Finding {
   SubjectType: SubjectType;
   Stack: string;
   InProgress: boolean; // part of every deploy, such as a service that is starting
+  DeployProblem?: DeployProblem;
   isPreview?: boolean; // a preview's findings do not affect the cluster's status
 }
 

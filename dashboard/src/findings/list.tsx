@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import type { Health } from "../health";
 import { nodes, services } from "../live";
 import { pageUrl } from "../router";
+import { DeployProblemView, explainDeployProblem } from "../stacks/deploy-problem";
 import { summarizeError } from "../ui/errors";
 import { ReasonNotice } from "../ui/notice";
 import { Status } from "../ui/status";
@@ -21,6 +22,18 @@ function subjectUrl({ SubjectType, Subject }: Finding): string | undefined {
   return subject && pageUrl(page, subject.id);
 }
 
+function FindingText({ finding }: { finding: Finding }) {
+  if (explainDeployProblem(finding)) return <DeployProblemView key={finding.Subject} finding={finding} />;
+  return (
+    <>
+      <a href={subjectUrl(finding)} title={finding.Text}>
+        {summarizeError(finding.Text)}
+      </a>
+      {finding.Remedy && <SuggestedFix step={finding.Remedy} />}
+    </>
+  );
+}
+
 /** Lists the cluster's findings, or those of one stack, with links to their subjects. */
 export function FindingList({ stack }: { stack?: string }) {
   const [isExpanded, setExpanded] = useState(false);
@@ -33,10 +46,7 @@ export function FindingList({ stack }: { stack?: string }) {
         {(isExpanded ? list : list.slice(0, COLLAPSED_COUNT)).map((finding) => (
           <li>
             <Status tone={findingTone(finding)} />
-            <a href={subjectUrl(finding)} title={finding.Text}>
-              {summarizeError(finding.Text)}
-            </a>
-            {finding.Remedy && <SuggestedFix step={finding.Remedy} />}
+            <FindingText finding={finding} />
           </li>
         ))}
       </ul>

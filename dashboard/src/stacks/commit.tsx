@@ -1,11 +1,11 @@
 import { escapeInvisible } from "../logs/ansi";
-import type { RevisionSource } from "./history";
+import { type RevisionSource, shortCommit } from "./history";
 
 export function Commit({ source: { Commit, Subject, Uncommitted } }: { source: RevisionSource }) {
   return (
     <span>
       <span class="mono" title={Commit}>
-        {Commit.slice(0, 8)}
+        {shortCommit(Commit)}
       </span>{" "}
       {escapeInvisible(Subject)}
       {Uncommitted && <span class="hint"> (with uncommitted changes)</span>}

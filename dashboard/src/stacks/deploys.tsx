@@ -3,22 +3,52 @@ import { canManage } from "../session";
 import type { Stack } from "../state";
 import { EmptyState } from "../ui/empty-state";
 import { BuildLogDialog } from "./build-log";
-import { type Deploy, type StackDetails, deployKey, listDeploys } from "./history";
+import { cancelBuild, deployFromGit, redeploy } from "./commit-actions";
+import { type Deploy, type StackDetails, deployKey, findCurrentSource, listDeploys } from "./history";
 import { RevisionItem } from "./revision-item";
 import { RollbackDialog } from "./rollback";
 
 interface ItemProps {
   stack: Stack;
+  details: StackDetails;
   deploy: Deploy;
   isServing: boolean;
 }
 
-function DeployItem({ stack, deploy, isServing }: ItemProps) {
+/** Renders what can be done with a followed stack's latest build. */
+function BuildActions({ stack, deploy }: { stack: Stack; deploy: Deploy }) {
+  const { Status: status, Build: build = 0 } = deploy;
+  const isRunning = status === "queued" || status === "building";
+  const isReplaced = deploy.Number > 0 && deploy.Number !== stack.revision;
+  if (isReplaced) return null;
+  return (
+    <>
+      {(isRunning || deploy.RetryAt) && (
+        <button class="small destructive" onClick={() => void cancelBuild(stack.name, build)}>
+          Cancel build
+        </button>
+      )}
+      {(status === "failed" || status === "canceled") && (
+        <button class="small" onClick={() => void deployFromGit(stack.name)}>
+          Retry
+        </button>
+      )}
+      {status === "succeeded" && (
+        <button class="small" onClick={() => void redeploy(stack.name)}>
+          Redeploy
+        </button>
+      )}
+    </>
+  );
+}
+
+function DeployItem({ stack, details, deploy, isServing }: ItemProps) {
   const [dialog, setDialog] = useState<"log" | "rollback" | null>(null);
   const close = () => setDialog(null);
   const { Number: revision, Build: build = 0 } = deploy;
   const hasFailed = deploy.Status === "failed";
   const canRollBack = revision > 0 && revision !== stack.revision;
+  const isLatestBuild = build > 0 && listDeploys(details).every(({ Build = 0 }) => Build <= build);
   return (
     <RevisionItem revision={deploy} title={revision ? `Revision ${revision}` : `Build ${build}`}>
       <span class="actions">
@@ -28,6 +58,7 @@ function DeployItem({ stack, deploy, isServing }: ItemProps) {
             {hasFailed ? "Retry" : "Roll back"}
           </button>
         )}
+        {canManage(stack.name) && details.Follow && isLatestBuild && <BuildActions stack={stack} deploy={deploy} />}
         {canManage(stack.name) && build > 0 && (
           <button class="small" aria-label={`Log of build ${build}`} onClick={() => setDialog("log")}>
             Log
@@ -35,7 +66,9 @@ function DeployItem({ stack, deploy, isServing }: ItemProps) {
         )}
       </span>
       {dialog === "log" && <BuildLogDialog stack={stack.name} build={build} onClose={close} />}
-      {dialog === "rollback" && <RollbackDialog name={stack.name} target={deploy} onClose={close} />}
+      {dialog === "rollback" && (
+        <RollbackDialog name={stack.name} currentSource={findCurrentSource(details)} target={deploy} onClose={close} />
+      )}
     </RevisionItem>
   );
 }
@@ -49,7 +82,13 @@ export function Deploys({ stack, details }: { stack: Stack; details: StackDetail
   return (
     <ul aria-label="Deploys">
       {deploys.map((deploy) => (
-        <DeployItem key={deployKey(deploy)} stack={stack} deploy={deploy} isServing={serving.includes(deploy)} />
+        <DeployItem
+          key={deployKey(deploy)}
+          stack={stack}
+          details={details}
+          deploy={deploy}
+          isServing={serving.includes(deploy)}
+        />
       ))}
     </ul>
   );

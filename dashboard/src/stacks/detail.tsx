@@ -23,6 +23,7 @@ import { runWithToast } from "../ui/toast";
 import { formatCount } from "../ui/units";
 import { StackVariables } from "../variables/list";
 import { Commit } from "./commit";
+import { deployFromGit } from "./commit-actions";
 import { Deploys } from "./deploys";
 import { type ServingRevision, type StackDetails, stackPath, useStackDetails } from "./history";
 import { summarizeStack } from "./list";
@@ -40,11 +41,6 @@ async function remove(name: string, serviceCount: number): Promise<void> {
   const text = `This removes ${formatCount(serviceCount, "service")} and the stack's networks, secrets and configs that nothing else uses. Volumes are kept.`;
   if (!(await askConfirmation({ title: `Remove stack ${name}?`, text, action: "Remove", danger: true }))) return;
   if (await runWithToast(() => sendJson("DELETE", stackPath(name)), `Removed ${name}.`)) navigate(pageUrl("stacks"));
-}
-
-async function sync(name: string): Promise<void> {
-  if (await runWithToast(() => sendJson("POST", `${stackPath(name)}/sync`), "Checking the repository."))
-    navigate(pageUrl("stacks", name, "deploys"));
 }
 
 function Serving({ revisions }: { revisions: ServingRevision[] }) {
@@ -95,7 +91,7 @@ function StackLogs({ stack }: { stack: string }) {
 
 /** Shows everything about one application. `tab` is a key of `TABS`. */
 export function StackDetail({ stack, tab }: { stack: Stack; tab: string }) {
-  const [loaded, error] = useStackDetails([stack.name]);
+  const [loaded, error] = useStackDetails([stack.name], true);
   const details = loaded?.[0];
   const members = [...services.value.values()].filter((service) => service.stack === stack.name);
   const { tone, label } = summarizeStack(stack, members);
@@ -109,7 +105,7 @@ export function StackDetail({ stack, tab }: { stack: Stack; tab: string }) {
         {canManage(stack.name) && (
           <>
             {details?.Follow && (
-              <button class="primary" onClick={() => void sync(stack.name)}>
+              <button class="primary" onClick={() => void deployFromGit(stack.name)}>
                 Deploy from Git
               </button>
             )}
@@ -135,7 +131,7 @@ export function StackDetail({ stack, tab }: { stack: Stack; tab: string }) {
       {error && <p class="error-text">{error}</p>}
       {tab === "status" && <Summary stack={stack} details={details} members={members} />}
       {tab === "deploys" && (details ? <Deploys stack={stack} details={details} /> : <Loading />)}
-      {tab === "variables" && <StackVariables stack={stack} />}
+      {tab === "variables" && <StackVariables stack={stack} isFollowed={Boolean(details?.Follow)} />}
       {tab === "logs" && <StackLogs stack={stack.name} />}
       {tab === "storage" && <StackStorage stack={stack.name} members={members} />}
       {!Object.hasOwn(TABS, tab) && <EmptyState title="Page not found" />}

@@ -28,6 +28,7 @@ export interface Revision {
 /** An entry of the history. `Number` is 0 if its build has produced no revision. */
 export interface Deploy extends Omit<Revision, "Status"> {
   Build?: number;
+  RetryAt?: string; // only if another attempt of the build is pending
   Status?: Revision["Status"] | "queued" | "building" | "canceled";
 }
 
@@ -49,6 +50,7 @@ export interface FollowSettings {
 export interface CommitRole {
   Role: string;
   Description: string;
+  RestrictingUser?: string; // the deploy user whose changes await approval
 }
 
 /** Managers of version 0.3.0 omit `History` and `Serving`. */
@@ -66,6 +68,14 @@ export interface StackDetails {
 
 export const listDeploys = (details: StackDetails): Deploy[] => details.History ?? details.Revisions;
 
+/** Returns the commit of the current revision. Commits that change nothing share a revision, and the last one counts. */
+export function findCurrentSource(details: StackDetails): RevisionSource | null {
+  const current = details.Revisions.at(-1)?.Number;
+  return listDeploys(details).findLast(({ Number }) => Number === current)?.Source ?? null;
+}
+
+export const shortCommit = (commit: string): string => commit.slice(0, 8);
+
 export const deployKey = ({ Build, Number }: Deploy): string => (Build ? `build ${Build}` : `revision ${Number}`);
 
 /** The author of changes through `shoal dashboard`. For a logged-in user, the managers record the name instead. */
@@ -73,10 +83,16 @@ export const LOCAL_AUTHOR = "dashboard";
 
 export const stackPath = (name: string): string => `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`;
 
-export const fetchStackDetails = (name: string): Promise<StackDetails> => getJson(`${stackPath(name)}?projects=0`);
+/** `withOutput` keeps the output of failed tasks in the current revision's message. */
+export function fetchStackDetails(name: string, withOutput = false): Promise<StackDetails> {
+  return getJson(`${stackPath(name)}?projects=0${withOutput ? "&output=1" : ""}`);
+}
 
 /** Fetches the named stacks, and again when one is deployed or its health changes. Returns null until they are loaded. */
-export function useStackDetails(names: readonly string[]): [details: StackDetails[] | null, error: string] {
+export function useStackDetails(
+  names: readonly string[],
+  withOutput = false,
+): [details: StackDetails[] | null, error: string] {
   const [result, setResult] = useState<[StackDetails[] | null, string]>([null, ""]);
   const revisions = names.map((name) => [name, stacks.value.get(name)?.revision, stacks.value.get(name)?.status]);
   const states = [...services.value.values()]
@@ -90,7 +106,7 @@ export function useStackDetails(names: readonly string[]): [details: StackDetail
 
   useEffect(() => {
     let isCurrent = true;
-    Promise.all(names.map(fetchStackDetails)).then(
+    Promise.all(names.map((name) => fetchStackDetails(name, withOutput))).then(
       (details) => isCurrent && setResult([details, ""]),
       (error: Error) => isCurrent && setResult(([details]) => [details, error.message]),
     );

@@ -5,6 +5,7 @@ import type { Plan } from "../deploy/steps";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { toast } from "../ui/toast";
+import { ApprovalWarning } from "./approval-warning";
 
 interface Props {
   title: string;
@@ -30,6 +31,7 @@ export function PlanDialog({ title, action, successMessage, send, onClose, child
       <Form action={action} canSubmit={Boolean(plan?.Changed)} submit={submit} onCancel={onClose}>
         {children}
         {error && <p class="error-text">{error}</p>}
+        {plan && Boolean(plan.RestoredVariables?.length) && <ApprovalWarning stack={plan.Name} />}
         {plan && <PlanView plan={plan} />}
         {!error && !plan && <p class="hint">Loading preview…</p>}
       </Form>

@@ -25,6 +25,7 @@ interface Props {
 /** Renders a revision as a list item, with its outcome and what it changed. */
 export function RevisionItem({ revision, title, children }: Props) {
   const { At, By, Note, Status: status, Message, Changes } = revision;
+  const isFailedBuild = status === "failed" && !revision.Number;
   return (
     <li class="stacks-item">
       <div>
@@ -38,7 +39,13 @@ export function RevisionItem({ revision, title, children }: Props) {
           </span>
         </p>
         {revision.Source && <Commit source={revision.Source} />}
-        {Message && (
+        {Message && isFailedBuild && (
+          <details class="stacks-failure">
+            <summary>The commit was not deployed.{revision.RetryAt && " The cluster will try again."}</summary>
+            <pre class="stacks-text">{Message}</pre>
+          </details>
+        )}
+        {Message && !isFailedBuild && (
           <p class={status === "failed" ? "error-text" : "hint"} title={Message}>
             {summarizeError(Message)}
           </p>

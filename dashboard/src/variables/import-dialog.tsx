@@ -1,4 +1,5 @@
 import { useEffect, useRef, useState } from "preact/hooks";
+import { ApprovalWarning } from "../stacks/approval-warning";
 import { Checkbox } from "../ui/checkbox";
 import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
@@ -54,6 +55,7 @@ export function ImportEnvDialog({ stack, onSaved, onClose }: Props) {
         submit={() => (preview ? save(preview.upload) : loadPreview())}
         onCancel={onClose}
       >
+        <ApprovalWarning stack={stack} />
         <EnvSourceFields name="Content" source={source} onChange={edit} />
         <TextField
           name="As"

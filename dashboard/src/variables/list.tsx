@@ -1,18 +1,15 @@
 import { useEffect, useState } from "preact/hooks";
-import { sendJson } from "../api";
 import { canManage } from "../session";
-import { LOCAL_AUTHOR } from "../stacks/history";
-import { PlanDialog } from "../stacks/plan-dialog";
+import { ApprovalWarning } from "../stacks/approval-warning";
 import type { Stack } from "../state";
-import { EquivalentCommand } from "../ui/copyable";
 import { useFetch } from "../ui/data-hooks";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
-import { shellCommand } from "../ui/shell";
 import { Status } from "../ui/status";
 import { RelativeTime } from "../ui/time";
 import { runWithToast, toast } from "../ui/toast";
+import { ApplyVariablesDialog } from "./apply-dialog";
 import { ImportEnvDialog } from "./import-dialog";
 import { MASK } from "./masking";
 import { type Variable, fetchValues, updateKey, updateVariables, variableKey, variablesPath } from "./requests";
@@ -39,7 +36,12 @@ function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemPr
     );
   };
   const remove = async (): Promise<void> => {
-    const text = "The stored value will be deleted. The services keep it until you apply the change or deploy.";
+    const text = (
+      <>
+        <ApprovalWarning stack={stack} />
+        The stored value will be deleted. The services keep it until you apply the change or deploy.
+      </>
+    );
     if (!(await askConfirmation({ title: `Remove ${label}?`, text, action: "Remove", danger: true }))) return;
     await runWithToast(() => updateVariables(stack, { Unset: [keyToUnset] }), `Removed ${label}.`);
     onRemoved();
@@ -78,7 +80,13 @@ function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemPr
 }
 
 /** Lists and edits a stack's stored variables. */
-export function StackVariables({ stack: { name, revision, status } }: { stack: Stack }) {
+export function StackVariables({
+  stack: { name, revision, status },
+  isFollowed,
+}: {
+  stack: Stack;
+  isFollowed: boolean;
+}) {
   const [variables, error, reload] = useFetch<Variable[]>(variablesPath(name));
   const [edited, setEdited] = useState<string | null>(null);
   const [isApplying, setIsApplying] = useState(false);
@@ -138,19 +146,7 @@ export function StackVariables({ stack: { name, revision, status } }: { stack: S
           onClose={() => setIsImporting(false)}
         />
       )}
-      {isApplying && (
-        <PlanDialog
-          title={`Apply the variables of ${name}`}
-          action="Apply"
-          successMessage={`Updating ${name}.`}
-          send={(isDryRun) =>
-            sendJson("POST", `${variablesPath(name)}/apply?dry-run=${isDryRun}`, { By: LOCAL_AUTHOR })
-          }
-          onClose={() => setIsApplying(false)}
-        >
-          <EquivalentCommand lines={[shellCommand(["shoal", "env", "apply", "-p", name])]} />
-        </PlanDialog>
-      )}
+      {isApplying && <ApplyVariablesDialog stack={name} isFollowed={isFollowed} onClose={() => setIsApplying(false)} />}
     </section>
   );
 }

@@ -1,4 +1,5 @@
 import { useState } from "preact/hooks";
+import { ApprovalWarning } from "../stacks/approval-warning";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { toast } from "../ui/toast";
@@ -22,6 +23,7 @@ export function SetVariableDialog({ stack, existing, onClose }: Props) {
   return (
     <Dialog title={existing ? `Change ${existing}` : "Add a variable"} onClose={onClose}>
       <Form action="Save" canSubmit={value !== null} submit={submit} onCancel={onClose}>
+        <ApprovalWarning stack={stack} />
         {!existing && (
           <label>
             Name
