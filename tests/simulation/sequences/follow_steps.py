@@ -1,4 +1,4 @@
-"""Checks that an edit of a followed stack, from the "cli" or the "page", changes nothing else. This requires virtual time."""
+"""Checks that editing a followed stack, from the "cli" or the "page", or canceling a build changes nothing else. Needs virtual time."""
 
 from msgspec.structs import replace
 
@@ -8,7 +8,7 @@ from common.protocol.webhook_api import WEBHOOK_CALL_PATH
 from manager.store.base import PutObject
 from tests.simulation.sequences.checks import CLUSTER
 from tests.simulation.sequences.invariants import require
-from tests.simulation.sequences.target import Target
+from tests.simulation.sequences.target import Disturbance, Result, Target
 from tests.simulation.sequences.user import StackUser
 
 
@@ -46,8 +46,7 @@ class FollowSteps:
         """Have a call build the next release. After a rollback, another call must build nothing."""
         user = self._user
         self._follow_working_commit()
-        if not self._target.get(f"{self._path}/follow/webhook")["Exists"]:
-            self._create_webhook()
+        self._ensure_webhook()
         builds = self._list_builds()
         user.do_edit("release", "next")
         self._target.push(user.file.stack, user.file.files())
@@ -61,8 +60,29 @@ class FollowSteps:
         self._call_webhook()
         require(self._list_builds() == builds, "webhook-keeps-a-rollback", self._list_builds())
 
-    def _create_webhook(self) -> None:
+    def do_cancel_build(self, seconds: str) -> None:
+        """Cancel the next release's build, unless it has finished by then. Polls must not repeat it."""
+        user = self._user
+        self._follow_working_commit()
+        self._ensure_webhook()
+        revision = self._target.get(self._path)["Revision"]
+        last_build = self._list_builds()[-1]
+        results: list[Result] = []
+
+        user.do_edit("release", "next")
+        synced = user.push(Disturbance(float(seconds), lambda: results.append(user.shoal("stack", "cancel"))))
+        if results and results[0].code == 0:
+            self._call_webhook()
+            self._target.wait(60)
+            require(self._list_builds()[-1] == last_build + 1, "canceled-build-is-not-repeated", self._list_builds())
+            require(self._target.get(self._path)["Revision"] == revision, "canceled-build-deploys-nothing", revision)
+            require(synced.code != 0, "canceled-sync-fails", synced.output)
+        self._follow_working_commit()
+
+    def _ensure_webhook(self) -> None:
         """The simulation has no proxies, so the domain exists only for this command."""
+        if self._target.get(f"{self._path}/follow/webhook")["Exists"]:
+            return
         previous = self._replace_domain(DashboardDomain(hostname="shoal.example.com", id="webhook"))
         result = self._user.shoal("stack", "webhook", "create")
         require(result.code == 0, "webhook-is-accepted", result.output)

@@ -259,6 +259,7 @@ class _Generator:
             client = self._choose("cli", "page")
             steps += self._random.sample([f"change-branch {client} next", f"rotate-token {client}"], 2)
             steps.append("webhook")
+            steps.append("cancel-build 1")
         if self._previews:
             steps.append("preview-expire")
         return [*steps, "heal", "down"]

@@ -127,6 +127,7 @@ SEQUENCES = {
     "followed stack": f"edit uploads path; up; push; {NEXT}; push; edit fault web-crash; push; rollback; down; heal",
     "edits of a followed stack": "rotate-token page; change-branch cli next; rotate-token cli; change-branch page main",
     "webhook": "webhook; rotate-token cli; webhook",
+    "canceled build": "cancel-build 1",
     "push during a build": f"push; {NEXT}; push-twice 1; {NEXT}; push-leader-kill 1",
     "start-first site behind a proxy": f"edit proxy proxy; edit rollout safe; up; {DRAIN_ALL}; {NEXT}; up; rollback",
     "site behind a proxy": f"edit proxy proxy; up; {NEXT}; planned-up; rollback; edit fault web-crash; up; {DRAIN_ALL}",
@@ -350,6 +351,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "newest-commit-wins",
         "push during a build",
         (builds, "cancel_build", lambda stack, *_: stack),
+    ),
+    "poll repeats a canceled build": (
+        "canceled-build-is-not-repeated",
+        "canceled build",
+        (builds, "_needs_build", lambda stack, commit, retry: commit != stack.commit),
     ),
     "last commit counts as serving": (
         "serving-commit-is-true",
