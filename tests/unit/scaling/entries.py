@@ -50,6 +50,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "ComposeImport.containers": lambda n: {"ID": f"v{n}"},
     "ComposeImport.volumes": lambda n: {"Name": f"v{n}"},
     "VariablesUpdate.expressions": lambda n: (f"v{n}", {"Text": "$A", "References": {"A": f"v{n - 1}"}}),
+    "ConnectRequest.env_files": lambda n: {"As": f"v{n}"},
     "VariableTemplate.sources": lambda n: {"Kind": "compose", "File": f"v{n}"},
     "SourceFile.digests": lambda n: (f"v{n}", "0"),
     "VariableTemplate.files": lambda n: {"Name": f"v{n}"},

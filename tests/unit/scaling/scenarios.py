@@ -183,6 +183,7 @@ _PARSED_ONLY = {
     *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),
     *("StartServicesRequest", "StopServicesRequest", "StackRemovalRequest", "BeginRestoreRequest"),
     "DeployCommitRequest",
+    "ConnectRequest",
     "_PruneByDigestRequest",
     "ComposeImport",
     "BuildBases",
