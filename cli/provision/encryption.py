@@ -25,7 +25,8 @@ def check_encryption(hosts: Sequence[HostFacts], cluster: ClusterFacts, requeste
 
     command = "swarm update" if cluster.nodes else "cluster create"
     for facts in hosts:
-        if WIREGUARD_PORT in facts.used_ports and not facts.is_in_cluster:
+        is_used_by_shoal = facts.is_in_cluster or facts.has_wireguard_device
+        if WIREGUARD_PORT in facts.used_ports and not is_used_by_shoal:
             yield Finding(
                 facts.name,
                 f"encryption between nodes needs port {WIREGUARD_PORT}, which a VPN probably uses: move the VPN to "

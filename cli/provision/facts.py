@@ -59,6 +59,7 @@ class HostFacts:
     has_volumes: bool = False
     has_volume_pool: bool = False
     used_ports: frozenset[Port]
+    has_wireguard_device: bool = False  # Shoal's own, which remains after `swarm leave` until the tasks have stopped
     interface_addresses: tuple[tuple[str, str], ...]  # interface and address
     server_address: str = ""  # see RemoteHost
     dialed_addresses: tuple[str, ...] = ()
@@ -155,6 +156,7 @@ def parse_facts(name: str, output: str) -> HostFacts:
         has_volumes=bool(first("volumes")),
         has_volume_pool=bool(first("volume_pool")),
         used_ports=frozenset(Port(int(number, 16), protocol) for protocol, number in pairs("port")),
+        has_wireguard_device=bool(first("wireguard_device")),
         interface_addresses=tuple(pairs("address")),
         can_use_socket="shoal" in first("groups").split(),
         releases=frozenset(values["release"]),

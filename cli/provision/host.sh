@@ -49,6 +49,7 @@ facts() {
     done
     list_ports tcp 0A
     list_ports udp 07
+    ! ip link show wg-shoal >/dev/null 2>&1 || echo "wireguard_device=yes"
     echo "groups=$(id -Gn "$login_user")"
     volume_facts
     shoal_facts

@@ -17,6 +17,12 @@ def test_vpn_on_the_wireguard_port_requires_the_opt_out(world: FakeWorld, cluste
     assert cluster(*CREATE, "--data-path-encryption=off")[0] == 0
 
 
+def test_device_of_a_node_that_has_just_left_is_not_taken_for_a_vpn(world: FakeWorld, cluster: Cluster) -> None:
+    set_facts(world, NODE2, used_ports=frozenset({WIREGUARD_PORT}), has_wireguard_device=True)
+    code, output = cluster(*CREATE)
+    assert code == 0, output
+
+
 def test_repeated_create_does_not_ignore_another_value(cluster: Cluster) -> None:
     cluster(*CREATE, "--data-path-encryption=off")
     code, output = cluster(*CREATE, "--data-path-encryption=on")
