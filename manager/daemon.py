@@ -34,6 +34,7 @@ from manager.api.access.tickets import AuthTicketsApi
 from manager.api.routes import peer_routes, routes
 from manager.api.server import add_daemon_token, create_local_app, create_peer_app, serve, serve_peers
 from manager.api.stacks.followed_name import FollowedNameApi
+from manager.api.web.domain_listener import DomainListenerApi
 from manager.commit_builds import CommitBuilds
 from manager.context import Context
 from manager.controllers.all import all_controllers
@@ -218,6 +219,7 @@ async def _serve(
             RegistryCredentialsApi(context, daemon.log_in),
             OidcApi(context, settings),
             WebSettingsApi(context),
+            DomainListenerApi(context),
         )
         app = create_local_app(
             [*routes(context), *chain.from_iterable(api.routes() for api in apis)], store, context.vault

@@ -69,6 +69,10 @@ from worker.api.containers.containers import routes as container_routes
 from worker.api.diagnostics.reporter import REPORTED_CHECKS, FailedCheckReporter
 from worker.api.diagnostics.runner import NodeDoctor
 from worker.api.docker_listener import DockerSocketListener
+from worker.api.domain.gate import DomainGate
+from worker.api.domain.listener import DomainListener
+from worker.api.domain.peer_route import visitor_tunnel_route
+from worker.api.domain.relay import DomainRelay
 from worker.api.gitops import git_project
 from worker.api.gitops.sandbox_socket import SandboxSocket
 from worker.api.images import image_presence, images, registries, registry_admin
@@ -185,6 +189,9 @@ class WorkerDaemon:
         self._services = ServiceNetworkProgrammer(networks, membership.data_path_address)
         web_log = Path(settings.web_log) if settings.web_log else None
         access_log = AccessLog(settings.state / "web.pipe", settings.root / ERROR_LOG_NAME, web_log)
+        self._domain_gate = DomainGate(lambda: UnauthenticatedEndpoints(self._users).dispatch)
+        self._domain_listener = DomainListener(membership, manager, self._domain_gate)
+        self._domain_relay = DomainRelay(self._domain_listener, PeerClient(membership, max_connections=0))
         self._proxy = WebProxy(
             settings.state / "web",
             settings.root / "web",
@@ -192,6 +199,7 @@ class WorkerDaemon:
             self._services.wait_programmed,
             access_log,
             networks.firewall_watcher.set_health_port,
+            self._domain_relay.accept,
         )
         self._containers = ContainerManager(
             settings, events, runtime, images, self._volumes, networks, index, user_namespace
@@ -400,6 +408,7 @@ class WorkerDaemon:
             self._services,
             consumers=[
                 self._backend_filter,
+                self._domain_relay,
                 self._lease_server,
                 self._registry,
                 self._volume_remover,
@@ -464,7 +473,8 @@ class WorkerDaemon:
             if settings.dashboard or settings.oidc_issuer
             else None
         )
-        app = server.create_api_app([*self.local_only_routes(pool), *routes], authenticate, audit, public)
+        api_routes = [*self.local_only_routes(pool), *routes]
+        app = server.create_api_app(api_routes, authenticate, audit, public, self._domain_gate)
         find_name_holder = partial(find_stopped_name_holder, self._containers)
         app.middlewares.append(RemoteContainerProxy(manager.get, membership, pool, find_name_holder).middleware)
         app.middlewares.append(DeployRoleAccessControl(self._containers, self._execs, manager.get).authorize)
@@ -514,10 +524,12 @@ class WorkerDaemon:
             group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
             group.create_task(users.watch_user_updates(), name="users")
             backup_task = group.create_task(self._backups.run(), name="backups")
-            async with server.serve_api(app, settings, tls) as runner:
+            async with server.serve_api(app, settings, tls) as runner, self._domain_listener.serving(app):
                 await self._sandbox_socket.listen(runner)
                 await docker_listener.serve(runner)
                 group.create_task(run_with_restarts("TCP API", partial(self._api_listener.run, runner)), name="TCP API")
+                group.create_task(run_with_restarts("domain TLS", self._domain_listener.run), name="domain TLS")
+                group.create_task(run_with_restarts("domain relay", self._domain_relay.run), name="domain relay")
                 group.create_task(refresh_socket_mounts(self._containers.list(), sockets), name="socket mounts")
                 self._events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
@@ -559,6 +571,7 @@ class WorkerDaemon:
         return [
             *blobs.routes(),
             self._peer_server.tunnel_route(serve_tunnel),
+            visitor_tunnel_route(self._domain_listener, self._manager),
             *self._replicator.routes(),
             self._lease_server.route(),
             *self._lease_client.routes(),

@@ -44,6 +44,7 @@ _MAX_LOGGED_ERROR = 1000  # characters; an error may quote client input
 _UNKNOWN_FIELDS: web.RequestKey[list[str]] = web.RequestKey("ignored", list)
 _STARTED_RESPONSE: web.RequestKey[web.StreamResponse] = web.RequestKey("begun", web.StreamResponse)
 
+FORWARDED_ADDRESS: web.RequestKey[str] = web.RequestKey("forwarded_address", str)  # the client behind trusted proxies
 ERROR_COUNTS: web.AppKey[Counter[int]] = web.AppKey("refused", Counter)  # error responses by status
 _STATUS_CLIENT_CLOSED = 499  # the client disconnected before the response
 _STREAMS: web.AppKey[set[asyncio.Timeout]] = web.AppKey("streams", set)
@@ -61,7 +62,7 @@ def listen_tcp(host: str, port: int) -> socket.socket:
 
 def client_address(request: web.BaseRequest) -> str:
     """Return the client's IP address, without the prefix that a dual-stack socket adds to an IPv4 one."""
-    return (request.remote or "").removeprefix("::ffff:")
+    return request.get(FORWARDED_ADDRESS) or (request.remote or "").removeprefix("::ffff:")
 
 
 async def listen_unix(runner: web.BaseRunner, path: Path) -> None:

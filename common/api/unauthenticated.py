@@ -10,6 +10,7 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from socket import socket
 from weakref import WeakSet
 
@@ -28,22 +29,30 @@ _active_transports: WeakSet[asyncio.Transport] = WeakSet()  # connections that h
 @asynccontextmanager
 async def serve_tls(runner: web.AppRunner, sock: socket, tls: ssl.SSLContext) -> AsyncIterator[None]:
     """Serve `runner` over TLS during the block. Its app must use `close_if_unauthenticated` or `exempt_from_auth_timeout`."""
-    server = runner.server
-    assert server is not None
-
-    def create_handler() -> web.RequestHandler:
-        handler = server()
-        loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, handler, loop.time() + 2 * handshake)
-        return handler
-
-    loop, handshake = asyncio.get_running_loop(), UNAUTHENTICATED_TIMEOUT
-    listener = await loop.create_server(
-        create_handler, sock=sock, ssl=tls, backlog=http.BACKLOG, ssl_handshake_timeout=handshake
+    create_handler = partial(_create_handler_with_timeout, runner.server)
+    listener = await asyncio.get_running_loop().create_server(
+        create_handler, sock=sock, ssl=tls, backlog=http.BACKLOG, ssl_handshake_timeout=UNAUTHENTICATED_TIMEOUT
     )
     try:
         yield
     finally:
         listener.close()
+
+
+async def serve_tls_connection(runner: web.AppRunner, sock: socket, tls: ssl.SSLContext) -> None:
+    """Like `serve_tls`, but for one connected socket. It returns after the handshake, or closes the socket and raises OSError."""
+    create_handler = partial(_create_handler_with_timeout, runner.server)
+    await asyncio.get_running_loop().connect_accepted_socket(
+        create_handler, sock, ssl=tls, ssl_handshake_timeout=UNAUTHENTICATED_TIMEOUT
+    )
+
+
+def _create_handler_with_timeout(server: web.Server | None) -> web.RequestHandler:
+    assert server is not None
+    loop = asyncio.get_running_loop()
+    handler = server()
+    loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, handler, loop.time() + 2 * UNAUTHENTICATED_TIMEOUT)
+    return handler
 
 
 @web.middleware

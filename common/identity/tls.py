@@ -118,7 +118,7 @@ def _load_identity(context: ssl.SSLContext, identity: NodeIdentity) -> None:
         raise Unavailable(f"failed to load this node's certificate and key: {error}") from None
 
 
-def load_tls_material(context: ssl.SSLContext, key_and_cert: str, roots: str) -> None:
+def load_tls_material(context: ssl.SSLContext, key_and_cert: str, roots: str | None) -> None:
     """Load a PEM key and certificate and the trusted `roots` into a context. Raises SSLError or OSError."""
     # The ssl module reads keys only from files, so a memfd keeps the key off the disk.
     fd = os.memfd_create("identity", os.MFD_CLOEXEC)
@@ -126,7 +126,8 @@ def load_tls_material(context: ssl.SSLContext, key_and_cert: str, roots: str) ->
         with os.fdopen(fd, "w", encoding="ascii", closefd=False) as file:
             file.write(key_and_cert)
         context.load_cert_chain(f"/proc/self/fd/{fd}")
-        context.load_verify_locations(cadata=roots)
+        if roots is not None:
+            context.load_verify_locations(cadata=roots)
     finally:
         os.close(fd)
 

@@ -173,6 +173,8 @@ class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     client_cas: dict[str, bytes] = {}
     health_port: int = 0
     opens_health_port: bool = False
+    dashboard_hostname: str = ""
+    dashboard_managers: list[str] = []  # the peer addresses to which nodes relay its connections
 
 
 class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -183,7 +185,7 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     - `homes`: the placements of volumes whose data is, was or will be on this node. Their `states` show which nodes have
       replicas.
     - `certificates`: the certificates and keys for routes.
-    - `web`: a single object, present once any route or a health port exists.
+    - `web`: a single object, present once any route, a health port or the dashboard's domain exists.
     - `targets`: by name, the targets of scheduled backups of this node's volumes, and those that this node hosts.
     - `standby`: by stack, the tasks that this node would run after a failover. It only pulls their images.
     - `host_paths`: the keys of the host items whose state the node reports. Those with True come first if not all fit.

@@ -6,18 +6,20 @@ import hashlib
 from collections.abc import Callable, Iterable, Iterator
 
 from common.errors import InvalidArgument
-from common.model import Certificate, Cluster, Config, PreviewGroup, Secret, Service, WebCertificate, WebConfig
+from common.model import Certificate, Cluster, Config, Node, PreviewGroup, Secret, Service, WebCertificate, WebConfig
 from common.protocol.wire import WebSettings
 from common.web.service_routes import all_web_routes, route_secret_and_config_ids
+from manager.state.web.dashboard_domain import get_dashboard_domain
 from manager.store.base import ObjectChange, StoreView
 
 SETTINGS_ID = "cluster"  # the only key in Assignments.web
 
 
 def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secret]) -> WebSettings | None:
-    """Return the proxy settings, or None if there is neither a route nor a health port."""
+    """Return the proxy settings, or None if there is no route, health port or dashboard domain."""
     config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
-    if not view.size(Service, "routes", "any") and not config.health_port:
+    domain = get_dashboard_domain(view)
+    if not view.size(Service, "routes", "any") and not config.health_port and domain is None:
         return None
     routes = [route for service in view.find(Service, "routes", "with files") for route in service.spec.web]
 
@@ -38,7 +40,17 @@ def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secr
         accounts=read_secrets(passwords),
         client_cas=read_secrets(route.client_ca for route in routes),
         pages={config.id: config.spec.data for config in configs if config},
+        dashboard_hostname=domain.hostname if domain else "",
+        dashboard_managers=_list_manager_peer_addresses(view) if domain else [],
     )
+
+
+def _list_manager_peer_addresses(view: StoreView) -> list[str]:
+    return sorted(filter(None, map(_manager_peer_address, view.find(Node, "role", "manager"))))
+
+
+def _manager_peer_address(node: object) -> str:
+    return node.description.peer_address if isinstance(node, Node) and node.spec.role == "manager" else ""
 
 
 def cluster_probe_token(view: StoreView) -> str:
@@ -83,6 +95,8 @@ def affected_proxy_object_ids(change: ObjectChange) -> Iterable[str]:
             return (id,)
         case PreviewGroup():
             return (SETTINGS_ID,)
+        case Node():
+            return (SETTINGS_ID,) if _manager_peer_address(before) != _manager_peer_address(after) else ()
         case Cluster():
             configs = [(each.web, each.dashboard_domain) for each in (before, after) if isinstance(each, Cluster)]
             return (SETTINGS_ID,) if len(configs) < 2 or configs[0] != configs[1] else ()

@@ -27,6 +27,7 @@ from common.web import dashboard, origin_checks
 from worker.api.access.audit import AuditLog
 from worker.api.access.auth import authenticate_unix_peer
 from worker.api.domain.failed_sign_ins import FailedSignInLimit
+from worker.api.domain.gate import DomainGate, add_domain_headers
 from worker.api.transport.connections import ConnectionLimitRunner
 from worker.api.transport.tls import ApiTls
 from worker.api.versions.negotiation import MAX_API_VERSION
@@ -42,10 +43,14 @@ def create_api_app(
     authenticate: Middleware = authenticate_unix_peer,
     audit: AuditLog | None = None,
     public_endpoints: Middleware | None = None,
+    domain_gate: DomainGate | None = None,
 ) -> web.Application:
     """Build the application, with each route under "/" and "/v{version}". `public_endpoints` runs before `authenticate`."""
     app = http.create_http_application()
     app.middlewares.insert(0, _close_if_unauthorized)
+    if domain_gate is not None:
+        app.middlewares.append(domain_gate.check_request)
+        app.on_response_prepare.append(add_domain_headers)
     if public_endpoints is not None:
         app.middlewares.append(public_endpoints)
         app.on_response_prepare.append(dashboard.add_security_headers)

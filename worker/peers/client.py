@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 import aiohttp
@@ -21,20 +23,27 @@ CONNECT_TIMEOUT = 5.0  # seconds, including the TLS handshake
 
 
 class PeerClient(SharedHttpSession):
-    """Pools connections to other nodes. Without a `membership`, every request fails."""
+    """Pools connections to other nodes. Without a `membership`, every request fails. `max_connections` is 0 for no limit."""
 
-    def __init__(self, membership: NodeMembership | None = None) -> None:
-        super().__init__(_create_session)
+    def __init__(self, membership: NodeMembership | None = None, *, max_connections: int = 100) -> None:
+        super().__init__(partial(_create_session, max_connections))
         self._membership = membership
 
     def request(self, method: str, address: str, path: str, **options: Any) -> aiohttp.client._RequestContextManager:
         """Send a request to the peer port at `address`, passing `options` to aiohttp. Call inside `use()`."""
+        tls = self._require_tls()
+        return self.session.request(method, f"https://{address}{path}", ssl=tls, allow_redirects=False, **options)
+
+    async def connect_websocket(self, address: str, path: str, **options: Any) -> aiohttp.ClientWebSocketResponse:
+        """Open a WebSocket to the peer port at `address`. Use it inside `keep_open()`."""
+        tls = self._require_tls()
+        return await self.session.ws_connect(f"https://{address}{path}", ssl=tls, **options)
+
+    def _require_tls(self) -> ssl.SSLContext:
         tls = self._membership.tls if self._membership is not None else None
         if tls is None:
             raise Unavailable("this node has no certificate: it is standalone or locked")
-        return self.session.request(
-            method, f"https://{address}{path}", ssl=tls.node_client_context, allow_redirects=False, **options
-        )
+        return tls.node_client_context
 
     @asynccontextmanager
     async def checked_request(
@@ -61,9 +70,9 @@ def _error_message(body: bytes) -> str:
         return "invalid response"
 
 
-def _create_session() -> aiohttp.ClientSession:
+def _create_session(max_connections: int) -> aiohttp.ClientSession:
     """Create a session with TCP keepalive: some responses take an hour, so only the kernel can detect that a peer has died."""
-    connector = aiohttp.TCPConnector(socket_factory=watched_socket)
+    connector = aiohttp.TCPConnector(limit=max_connections, socket_factory=watched_socket)
     return create_internal_session(
         connector, connect_timeout=CONNECT_TIMEOUT, auto_decompress=False, read_bufsize=1 << 20
     )

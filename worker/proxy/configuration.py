@@ -18,7 +18,13 @@ from common.web.service_routes import acme_hostnames, covers_hostname
 from worker.proxy import log_records, quoting, response_filter
 from worker.proxy.access_rules import needs_lua_password_check, render_userlists
 from worker.proxy.backends import render_http_backend, render_passthrough_backend
-from worker.proxy.frontends import PATH_END, REDIRECT_TO_HTTPS, TLS_TERMINATION_BACKEND, render_frontends
+from worker.proxy.frontends import (
+    DASHBOARD_BACKEND,
+    PATH_END,
+    REDIRECT_TO_HTTPS,
+    TLS_TERMINATION_BACKEND,
+    render_frontends,
+)
 from worker.proxy.history.latency import render_buckets_map
 from worker.proxy.layout import (
     ACME_HOSTS_MAP,
@@ -88,9 +94,14 @@ def render_haproxy_maps(plan: ProxyConfigPlan) -> dict[str, bytes]:
         CRT_LIST_FILE: _join_lines(_crt_list_line(plan, host) for host in hosts),
     }
     if plan.settings.thumbprint:  # HAProxy loads a map only if a rule references it
-        maps[ACME_HOSTS_MAP] = _join_lines(f"{host} yes" for host in acme_hostnames(site.route for site in plan.sites))
+        maps[ACME_HOSTS_MAP] = _join_lines(f"{host} yes" for host in _challenge_hostnames(plan))
     backends = msgspec.json.encode({site.route.host_path: site.name for site in plan.sites})
     return {name: text.encode() for name, text in maps.items()} | {BACKENDS_FILE: backends}
+
+
+def _challenge_hostnames(plan: ProxyConfigPlan) -> Iterable[str]:
+    hosts = [*acme_hostnames(site.route for site in plan.sites), plan.settings.dashboard_hostname]
+    return dict.fromkeys(filter(None, hosts))
 
 
 def _crt_list_line(plan: ProxyConfigPlan, host: str) -> str:
@@ -103,7 +114,9 @@ def _crt_list_line(plan: ProxyConfigPlan, host: str) -> str:
 def _passthrough_map(plan: ProxyConfigPlan) -> dict[str, str]:
     """Map TLS server names to backends. A hostname with its own route takes precedence over a passthrough wildcard."""
     backends = {site.route.host: site.name for site in plan.passthrough_sites}
-    covered = (host for host in tls_hostnames(plan.sites) if covers_hostname(backends, host))
+    covered = [host for host in tls_hostnames(plan.sites) if covers_hostname(backends, host)]
+    if plan.settings.dashboard_hostname:
+        backends |= {plan.settings.dashboard_hostname: DASHBOARD_BACKEND}
     return dict.fromkeys(covered, TLS_TERMINATION_BACKEND) | backends
 
 

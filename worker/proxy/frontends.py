@@ -1,7 +1,8 @@
 """Renders the frontends, which accept connections and match requests to routes. It performs no I/O.
 
 One HTTP frontend matches each request to a route, whose settings are in its backend (worker/proxy/backends.py). If any route uses
-TLS passthrough, a TCP frontend ahead of it dispatches on SNI. Every request evaluates these rules, so they are kept few.
+TLS passthrough, or the dashboard has a domain, a TCP frontend ahead of it dispatches on SNI.
+Every request evaluates these rules, so they are kept few.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from worker.proxy.layout import (
     ACME_HOSTS_MAP,
     CLEARTEXT_SOCKET,
     CRT_LIST_FILE,
+    DASHBOARD_SOCKET,
     HEALTH_KEY,
     HEALTH_MAP,
     PASSTHROUGH_MAP,
@@ -31,6 +33,7 @@ from worker.proxy.retries import MARK_LAST_ATTEMPT
 PATH_END = "/?"  # ends the key of a route lookup; it cannot occur in a path, because "?" starts the query
 REDIRECT_TO_HTTPS = "https://"  # the value in ROUTES_MAP that redirects to the requested host
 TLS_TERMINATION_BACKEND = ".inner"
+DASHBOARD_BACKEND = ".dashboard"
 HTTPS_ORIGIN = "https://%[var(txn.host)]%[var(txn.https_port)]"  # of the current request
 _TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE}"
 _FORWARDED_HEADERS = {
@@ -50,9 +53,12 @@ _URI_NORMALIZERS = (
 
 def render_frontends(plan: ProxyConfigPlan) -> Iterator[str]:
     """Yield the frontends, and the backends that belong to no route."""
-    if has_passthrough := any(plan.passthrough_sites):
+    has_dashboard = bool(plan.settings.dashboard_hostname)
+    if dispatches_on_sni := has_dashboard or any(plan.passthrough_sites):
         yield _sni_frontend(plan)
-    yield _http_frontend(plan, inner=has_passthrough)
+    if has_dashboard:
+        yield _dashboard_backend()
+    yield _http_frontend(plan, inner=dispatches_on_sni)
     if any(site.route.login for site in plan.http_sites):
         yield _forward_auth_frontend(plan)
     if plan.health_sockets:
@@ -93,6 +99,29 @@ def _sni_frontend(plan: ProxyConfigPlan) -> str:
     )
 
 
+def _dashboard_backend() -> str:
+    """Render the backend that passes connections to the daemon, still encrypted (worker/api/domain/relay.py)."""
+    return "\n".join(
+        (f"backend {DASHBOARD_BACKEND}", "  mode tcp", f"  server daemon unix@/{DASHBOARD_SOCKET} send-proxy-v2")
+    )
+
+
+def _dashboard_rules(plan: ProxyConfigPlan) -> Iterator[str]:
+    """Yield rules that keep requests for the dashboard's domain from every route.
+
+    An HTTPS request gets here if a front proxy has decrypted it, or if a browser has reused its connection to a route with a wildcard
+    certificate. Status 421 makes the browser open another connection.
+    """
+    if not plan.settings.dashboard_hostname:
+        return
+    is_dashboard = f"{{ var(txn.host) -m str -- {quoting.quote_haproxy_word(plan.settings.dashboard_hostname)} }}"
+    text = quoting.quote_haproxy_word(
+        "The dashboard needs its own TLS connection, with its hostname as the server name."
+    )
+    yield f"  http-request redirect prefix {HTTPS_ORIGIN} code 308 if {is_dashboard} {{ var(txn.scheme) -m str http }}"
+    yield f"  http-request return status 421 content-type text/plain string {text} if {is_dashboard}"
+
+
 def _proxy_protocol_rules(plan: ProxyConfigPlan) -> Iterator[str]:
     if plan.settings.proxy_protocol:
         yield f"  tcp-request connection expect-proxy layer4 if {{ src -f {TRUSTED_PROXIES_FILE} }}"
@@ -116,6 +145,7 @@ def _http_frontend(plan: ProxyConfigPlan, *, inner: bool) -> str:
             *latency.frontend_rules(),
             *_challenge_rules(plan),
             *_localhost_rules(),
+            *_dashboard_rules(plan),
             *_routing_rules(),
         )
     )
@@ -164,6 +194,7 @@ def _forward_auth_frontend(plan: ProxyConfigPlan) -> str:
             *response_filter.frontend_rules(plan),
             "  http-request set-var(txn.scheme) str(https)",
             f"  {_SET_HOST_RULE}",
+            *_dashboard_rules(plan),
             *_routing_rules(),
         )
     )

@@ -8,6 +8,7 @@ CONFIG_FILE, CHROOT_DIR = "haproxy.cfg", "jail"
 TLS_SOCKET, CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # frontend sockets with and without TLS
 LOGIN_SOCKET = "login.sock"
 PROBE_SOCKET = "probe.sock"  # for health checks that start with a PROXY protocol header
+DASHBOARD_SOCKET = "dashboard.sock"  # in CHROOT_DIR; the daemon listens on it
 # Sockets in CHROOT_DIR through which HAProxy connects to itself or to its successor, keyed by environment variable.
 INTERNAL_SOCKETS = {"INNER": TLS_SOCKET, "CLEAR": CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET, "PROBE": PROBE_SOCKET}
 ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"

@@ -115,6 +115,8 @@ def tls_hostnames(sites: tuple[ProxySite, ...]) -> dict[str, WebRoute]:
     return routes
 
 
-def is_localhost_only(sites: tuple[ProxySite, ...]) -> bool:
+def is_localhost_only(sites: tuple[ProxySite, ...], dashboard_hostname: str = "") -> bool:
     hosts = {host for site in sites for host in (site.route.host, *site.route.redirect_from)}
+    if dashboard_hostname:
+        hosts.add(dashboard_hostname)
     return all(host == "localhost" or host.endswith(".localhost") for host in hosts)

@@ -220,6 +220,11 @@ class HAProxyProcesses:
             os.close(write_fd)
         return child, read_fd
 
+    def listen_in_chroot(self, name: str) -> socket.socket:
+        """Open a socket to which only HAProxy can connect. Raises OSError."""
+        self.write_files({})
+        return self._listen_unix(f"{CHROOT_DIR}/{name}", HAPROXY_UID)
+
     def _listen_unix(self, name: str, user: int = 0) -> socket.socket:
         path = self._directory / name
         path.unlink(missing_ok=True)

@@ -26,11 +26,14 @@ from worker.network.services.balance import IngressMesh
 from worker.network.services.proxy_sockets import HEALTH, ProxySockets
 from worker.proxy import isolation
 from worker.proxy.accesslog import AccessLog
+from worker.proxy.dashboard_socket import ConnectionCallback, DashboardSocket
 from worker.proxy.failures.monitor import RequestFailureMonitor
+from worker.proxy.frontends import DASHBOARD_BACKEND
 from worker.proxy.health import ProxyHealth
 from worker.proxy.history.counters import RouteRequestCounters
 from worker.proxy.history.notable import NotableRequestLog
-from worker.proxy.layout import BACKENDS_FILE, NOTABLE_REQUESTS_FILE
+from worker.proxy.hot_update import parse_haproxy_map
+from worker.proxy.layout import BACKENDS_FILE, NOTABLE_REQUESTS_FILE, PASSTHROUGH_MAP
 from worker.proxy.loader import ProxyConfigLoader, log_new_route_errors
 from worker.proxy.log_records import RequestRecord
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only
@@ -62,6 +65,15 @@ class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
     preferred: dict[str, set[str]] = {}  # by site, the addresses of the task that gets all requests
     inputs: ProxyInputs | None = None
     source_addresses: tuple[str, ...] = ()
+    dashboard_hostname: str = ""
+
+    @property
+    def has_hostnames(self) -> bool:
+        return bool(self.sites or self.dashboard_hostname)
+
+    @property
+    def is_localhost_only(self) -> bool:
+        return is_localhost_only(self.sites, self.dashboard_hostname)
 
 
 class ProxyNetwork(Protocol):
@@ -87,6 +99,7 @@ class WebProxy:
     `directory` is HAProxy's tmpfs, and `ca_dir` is the persistent directory with the local CA. `wait_for_network` returns once `network`
     reflects the assignments received so far. `error` explains why this node does not serve routes on some or all ports.
     `on_health_port` gets the health port on which the proxy listens, or 0, and whether the cluster opens it in firewalls.
+    `on_dashboard_connection` gets the connections for the dashboard's domain.
     """
 
     def __init__(
@@ -97,6 +110,7 @@ class WebProxy:
         wait_for_network: Callable[[], Awaitable[None]],
         access_log: AccessLog,
         on_health_port: Callable[[int, bool], None] = lambda _port, _opens: None,
+        on_dashboard_connection: ConnectionCallback = lambda _reader, writer: writer.close(),
     ) -> None:
         self._network = network
         self._wait_for_network = wait_for_network
@@ -113,6 +127,8 @@ class WebProxy:
         self.traffic = ProxyTraffic(self.processes)
         self.failures = RequestFailureMonitor(self.processes)
         self.health = ProxyHealth(self.processes, ca_dir, self._changed.set)
+        self._dashboard_socket = DashboardSocket(self.processes, on_dashboard_connection)
+        self._dashboard_hostname = ""
         self._servers = ProxyServers(self.processes)
         self._backends = HAProxyBackendAllocator(self.processes.read_json_table(BACKENDS_FILE))
         self._assigned: tuple[list[ServiceEndpoint], ProxyInputs | None] | None = None
@@ -129,6 +145,7 @@ class WebProxy:
         if confirmed:
             self.health.port = settings.health_port
             self._opens_health_port = settings.opens_health_port
+            self._dashboard_hostname = settings.dashboard_hostname
         if assigned != self._assigned:
             self._assigned = assigned
             self._desired_version += 1
@@ -172,10 +189,15 @@ class WebProxy:
                 self._sockets.adopt(self.processes.pid)
                 self._servers.adopt()
                 self.loader.adopt()
+                self._dashboard_hostname = self._read_dashboard_hostname()
                 await self.counters.adopt()
         except Exception as error:  # noqa: BLE001 (the daemon must start, whatever state the proxy is in)
             log.warning("failed to adopt the running HAProxy, restarting it", error=str(error))
             self.processes.drain_active()
+
+    def _read_dashboard_hostname(self) -> str:
+        backends = parse_haproxy_map(self.processes.read_file(PASSTHROUGH_MAP))
+        return next((host for host, backend in backends.items() if backend == DASHBOARD_BACKEND), "")
 
     async def run(self) -> None:
         """Keep HAProxy running and its ports bound. Failures are retried with backoff and never propagate."""
@@ -240,6 +262,7 @@ class WebProxy:
             preferred=find_preferred_addresses(sites, endpoints),
             inputs=inputs,
             source_addresses=mesh.host_addresses,
+            dashboard_hostname=self._dashboard_hostname,
         )
 
     def _on_process_exit(self) -> None:
@@ -249,7 +272,7 @@ class WebProxy:
     async def _reconcile(self, desired: DesiredProxyState) -> None:
         self._reconcile_delay = _RETRY_DELAY
         await self.health.save_port()
-        if not desired.sites and not self.health.port:
+        if not desired.has_hostnames and not self.health.port:
             if desired.inputs is not None or not self.processes.pid:
                 await self.counters.collect()
                 self._tear_down()
@@ -258,9 +281,11 @@ class WebProxy:
             try:
                 version = await self.loader.check_version()
                 await self._read_adopted_servers(desired)
-                if desired.sites and is_localhost_only(desired.sites):
+                if desired.has_hostnames and desired.is_localhost_only:
                     await self._sockets.refresh_foreign_ports()
-                self._open_sockets(desired.sites)
+                if desired.dashboard_hostname:
+                    await self._dashboard_socket.open()
+                self._open_sockets(desired)
                 is_health_current = not self.health.port or await self.health.publish_state()
                 opened_generation = self._sockets.generation
                 listen_errors = ", ".join(self._describe_listen_errors())  # now, while the ports have these owners
@@ -276,7 +301,7 @@ class WebProxy:
                     self._reconcile_delay = PORT_RETRY_INTERVAL
                 elif self.loader.is_fully_applied or desired.inputs is None:
                     self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
-                self._set_error(listen_errors, warn=not is_localhost_only(desired.sites))
+                self._set_error(listen_errors, warn=not desired.is_localhost_only)
             except (Unavailable, OSError) as error:
                 # HAProxy cannot start on a socket that a container takes meanwhile. That also triggers the next attempt.
                 has_yielded_port = opened_generation not in (None, self._sockets.generation)
@@ -293,16 +318,18 @@ class WebProxy:
             self._servers.clear()
             self.loader.require_reload()
 
-    def _open_sockets(self, sites: tuple[ProxySite, ...]) -> None:
-        if sites:
-            self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(sites))
+    def _open_sockets(self, desired: DesiredProxyState) -> None:
+        if desired.has_hostnames:
+            self._sockets.open(self._describe_port_owner, loopback_only=desired.is_localhost_only)
         else:
             self._sockets.shut_down_route_ports()
+        if not desired.dashboard_hostname:
+            self._dashboard_socket.close()
         self.health.error = self._sockets.open_health_port(self.health.port, self._describe_port_owner)
         self._on_health_port(0 if self.health.error else self.health.port, self._opens_health_port)
 
     def _tear_down(self) -> None:
-        self._open_sockets(())
+        self._open_sockets(DesiredProxyState())
         self.processes.drain_and_delete_files()
         self._servers.clear()
         self.loader.clear()

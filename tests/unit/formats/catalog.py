@@ -39,6 +39,7 @@ import common.protocol.cluster_backup
 import common.protocol.cluster_recovery
 import common.protocol.compose_import_api
 import common.protocol.doctor
+import common.protocol.domain_listener
 import common.protocol.editable_revision
 import common.protocol.gitops_api
 import common.protocol.node_data
@@ -361,6 +362,7 @@ MESSAGES: dict[str, Any] = {
     "in-place restore request": common.protocol.backup_api.BeginRestoreRequest,
     "volume restored report": common.protocol.backup_api.RestoredVolume,
     "backup from replica request": worker.storage.backups.from_replica.ReplicaBackupRequest,
+    "domain listener config": common.protocol.domain_listener.DomainListenerConfig,
     "API listener config": common.protocol.users_api.ApiListenerConfig,
     "user list update": common.protocol.users_api.UsersUpdate,
     "private values of a stack": common.auth.command_redaction.StackValues,

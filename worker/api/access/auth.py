@@ -56,6 +56,8 @@ class ApiAuthenticator:
         """Authenticate and authorize the request. Raises Unauthorized, Forbidden and Unavailable."""
         connection = request.get_extra_info("ssl_object")
         if connection is None:
+            if request.secure:  # never treat a closed TLS connection as a local one
+                raise Unauthorized("the connection closed before its client was identified")
             return await authenticate_unix_peer(request, handler)
         credential = await self._authenticate_user(request, connection)
         if credential is None:

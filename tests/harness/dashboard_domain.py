@@ -1,0 +1,161 @@
+"""Enables the dashboard's domain with a certificate from Pebble, and provides an HTTPS client for it.
+
+    with dashboard_domain(shoald, tmp_path) as client:  # or lab_dashboard_domain(lab, tmp_path)
+        assert client.request("GET", "/info", token=token).status == 200
+
+A browser that runs in `client.netns` needs `client.browser_arguments`.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import socket
+import ssl
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from examples.lab.layout import OUTSIDE
+from tests.harness import api
+from tests.harness.daemon import Daemon
+from tests.harness.lab import ClusterLab
+from tests.harness.machine import run_in_netns
+from tests.harness.pebble import Pebble, pebble
+from tests.harness.wait import until
+
+HOSTNAME = "dash.example.com"
+DOMAIN_PATH = "/shoal/v1/cluster/dashboard"
+
+
+class DomainResponse(NamedTuple):
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+
+@dataclass(frozen=True)
+class DomainClient:
+    """Connects from the network namespace `netns` to the node at `address`. It verifies the certificate unless `roots` is empty.
+
+    `source` is the address to connect from, and `preamble` is sent before the handshake.
+    """
+
+    netns: Path
+    address: str
+    roots: str
+    hostname: str = HOSTNAME
+    source: str = ""
+    preamble: bytes = b""
+    timeout: float = 30.0
+
+    @property
+    def url(self) -> str:
+        return f"https://{self.hostname}"
+
+    @property
+    def browser_arguments(self) -> list[str]:
+        return [f"--host-resolver-rules=MAP {self.hostname} {self.address}", "--ignore-certificate-errors"]
+
+    def through(self, address: str) -> DomainClient:
+        """Return a client that enters the cluster at another node."""
+        return replace(self, address=address)
+
+    def connect_tcp(self, port: int = 443) -> socket.socket:
+        source = (self.source, 0) if self.source else None
+        sock = run_in_netns(self.netns, lambda: socket.create_connection((self.address, port), self.timeout, source))
+        sock.sendall(self.preamble)
+        return sock
+
+    def connect_tls(self) -> ssl.SSLSocket:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        if self.roots:
+            context.load_verify_locations(cadata=self.roots)
+        else:
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+        with self.connect_tcp() as sock:
+            return context.wrap_socket(sock, server_hostname=self.hostname)
+
+    @contextmanager
+    def stream(
+        self,
+        method: str,
+        path: str,
+        body: object = None,
+        *,
+        token: str = "",
+        headers: Mapping[str, str] | None = None,
+        plain: bool = False,
+    ) -> Iterator[http.client.HTTPResponse]:
+        """Send a request on a new connection, and yield the unread response. `body` is bytes or JSON. `plain` uses port 80."""
+        sent = {"Host": self.hostname}
+        if token:
+            sent["Authorization"] = f"Bearer {token}"
+        if body is not None:
+            sent["Content-Type"] = "application/json"
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+
+        with closing(http.client.HTTPConnection(self.hostname)) as connection:
+            connection.sock = self.connect_tcp(80) if plain else self.connect_tls()
+            connection.request(method, path, data, {**sent, **(headers or {})})
+            with connection.getresponse() as response:
+                yield response
+
+    def request(self, method: str, path: str, body: object = None, **options: Any) -> DomainResponse:
+        """Like `stream`, but read the whole response."""
+        with self.stream(method, path, body, **options) as response:
+            return DomainResponse(response.status, response.headers, response.read())
+
+    def is_served(self) -> bool:
+        try:
+            return self.request("GET", "/").status == 302
+        except (OSError, http.client.HTTPException):
+            return False
+
+    def wait_until_served(self, timeout: float = 90) -> None:
+        until(self.is_served, f"{self.address} serves {self.hostname} with its certificate", timeout=timeout)
+
+
+@contextmanager
+def dashboard_domain(shoald: Daemon, folder: Path, hostname: str = HOSTNAME) -> Iterator[DomainClient]:
+    """Serve the domain on one daemon during the block. The client connects from the daemon's outside namespace."""
+    with pebble(folder, prefix=tuple(shoald.inside())) as ca:
+        client = DomainClient(Path("/run/netns", shoald.outside), shoald.address, ca.fetch_issuing_root(), hostname)
+        with _enabled(shoald.socket, ca, client):
+            yield client
+
+
+@contextmanager
+def lab_dashboard_domain(lab: ClusterLab, folder: Path, hostname: str = HOSTNAME) -> Iterator[DomainClient]:
+    """Serve the domain in a lab until the lab ends. The client connects from the lab's bridge to the last host."""
+    netns = Path(f"/proc/{lab.rack.require_init().pid}/ns/net")
+    entry = lab.hosts[-1].ip
+    with pebble(folder, prefix=("nsenter", f"--net={netns}", "--"), address=OUTSIDE, dns=53) as ca:
+        ca.configure_dns("set-default-ipv4", ip=entry)
+        for host in lab.hosts:
+            (host.root / "etc/resolv.conf").write_text(f"nameserver {OUTSIDE}\noptions timeout:1 attempts:1\n")
+        client = DomainClient(netns, entry, ca.fetch_issuing_root(), hostname)
+        _enable(Path(lab.managers[0].url.removeprefix("unix://")), ca, client)
+        yield client
+
+
+@contextmanager
+def _enabled(api_socket: Path, ca: Pebble, client: DomainClient) -> Iterator[None]:
+    try:
+        _enable(api_socket, ca, client)
+        yield
+    finally:
+        api.request_json(api_socket, DOMAIN_PATH, method="DELETE")
+
+
+def _enable(api_socket: Path, ca: Pebble, client: DomainClient) -> None:
+    settings = {"Directory": ca.directory, "Roots": ca.roots}
+    api.request_json(api_socket, "/shoal/v1/cluster/web/settings", method="POST", body=settings)
+    api.request_json(api_socket, DOMAIN_PATH, method="POST", body={"Hostname": client.hostname, "Allow": []})
+    client.wait_until_served()

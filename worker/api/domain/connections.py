@@ -1,0 +1,79 @@
+"""Shares a limited number of connections among the visitors of the dashboard's domain."""
+
+from __future__ import annotations
+
+import asyncio
+import resource
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from ipaddress import ip_network
+
+from common.limits import current_limits
+
+_MAX_CONNECTIONS = 1024
+_FILES_PER_CONNECTION = 16  # a connection needs up to five; the rest is left for the daemon's other work
+
+
+def max_visitor_connections() -> int:
+    files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return min(_MAX_CONNECTIONS, current_limits().connections, files // _FILES_PER_CONNECTION)
+
+
+class VisitorConnections:
+    """Holds up to `limit` connections. When it is full, the visitor with the most connections loses one to any other.
+
+    There is no fixed limit per visitor, because a whole office or a front proxy may have one address. An IPv6 /64 is one visitor.
+    """
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._count = 0
+        self._by_visitor: dict[str, list[asyncio.Timeout]] = {}  # oldest first
+
+    @asynccontextmanager
+    async def hold(self, address: str) -> AsyncIterator[None]:
+        """Count a connection during the block. Raises ConnectionError if there is no room, or to interrupt the block."""
+        visitor = str(ip_network((address, 64), strict=False)) if ":" in address else address
+        if self._count >= self._limit:
+            self._make_room_for(visitor)
+
+        scope = asyncio.timeout(None)
+        try:
+            async with scope:
+                self._by_visitor.setdefault(visitor, []).append(scope)
+                self._count += 1
+                yield
+        except TimeoutError:
+            if not scope.expired():
+                raise
+            raise ConnectionAbortedError("the connection was closed by this node") from None
+        finally:
+            self._forget(visitor, scope)
+
+    def close_all(self) -> None:
+        for visitor in [*self._by_visitor]:
+            while visitor in self._by_visitor:
+                self._close_newest(visitor)
+
+    def _make_room_for(self, visitor: str) -> None:
+        largest = max(self._by_visitor, key=self._count_of, default=visitor)
+        if self._count_of(largest) <= self._count_of(visitor) + 1:
+            raise ConnectionRefusedError("too many open connections")
+        self._close_newest(largest)
+
+    def _count_of(self, visitor: str) -> int:
+        return len(self._by_visitor.get(visitor, ()))
+
+    def _close_newest(self, visitor: str) -> None:
+        scope = self._by_visitor[visitor][-1]
+        self._forget(visitor, scope)
+        scope.reschedule(asyncio.get_running_loop().time())
+
+    def _forget(self, visitor: str, scope: asyncio.Timeout) -> None:
+        scopes = self._by_visitor.get(visitor, [])
+        if scope not in scopes:
+            return
+        scopes.remove(scope)
+        self._count -= 1
+        if not scopes:
+            del self._by_visitor[visitor]
