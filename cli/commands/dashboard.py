@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from cli.contexts import DEFAULT_CONTEXT
-from cli.endpoint import context_name
+from cli.endpoint import selected_context_name
 from cli.flags.command import ShoalCommand
 from cli.flags.types import UINT
 from cli.session import CliSession
@@ -24,7 +24,7 @@ def dashboard(session: CliSession, no_browser: bool, port: int) -> None:
     """
     from cli.dashboard.runner import run_dashboard
 
-    name = context_name(session.connection_options.context, session.connection_options.host)
+    name = selected_context_name(session.connection_options)
     run_dashboard(
         session.endpoint, session.client, "" if name == DEFAULT_CONTEXT else name, port, browser=not no_browser
     )

@@ -15,6 +15,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.browser import open_browser
 from cli.dashboard.auth import DashboardBrowserAuth
+from cli.dashboard.failover import SelectEndpoint, create_manager_selector
 from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer, Json
 from cli.escape import echo
@@ -36,7 +37,8 @@ def run_dashboard(endpoint: Endpoint, client: DaemonClient, name: str, port: int
     # Errors are shown in the page, so they are not logged.
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
     asyncio311.patch_asyncio()
-    asyncio.run(_serve(endpoint, files, session, port, browser=browser))
+    select = create_manager_selector(name, endpoint)
+    asyncio.run(_serve(endpoint, select, files, session, port, browser=browser))
 
 
 def _fetch_session_info(client: DaemonClient) -> Json:
@@ -51,12 +53,14 @@ def _fetch_session_info(client: DaemonClient) -> Json:
     return info
 
 
-async def _serve(endpoint: Endpoint, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool) -> None:
+async def _serve(
+    endpoint: Endpoint, select: SelectEndpoint, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool
+) -> None:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     if sys.platform != "win32":  # there, Ctrl-C cancels this task
         for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             loop.add_signal_handler(signum, stopped.set)
-    async with open_daemon_proxy(endpoint) as daemon:
+    async with open_daemon_proxy(endpoint, select) as daemon:
         server = DashboardServer(
             daemon,
             DashboardBrowserAuth(),
