@@ -21,7 +21,7 @@ from common.model import Config, Network, Node, PreviewGroup, Secret, Service, S
 from common.specs.volume_names import SLOT_TEMPLATE
 from manager.state.lookup import redact_if_hidden
 from manager.state.previews.preview_wildcards import preview_groups_by_wildcard
-from manager.state.scoped_view import view_for_caller
+from manager.state.scoped_view import is_listed_by_group, view_for_caller
 from manager.state.tasks.slots import should_task_run, stable_spec_version
 from manager.state.volumes.volumes import mounted_volume_names
 from manager.store.base import StoreView
@@ -47,6 +47,8 @@ class ReferenceReason(StrEnum):
     SPEC = "spec"  # the current spec names it, even if the service is stopped or scaled to zero
     RUNNING = "running"  # a standalone container, or a task of an older spec or a removed service, still uses it
     SCALE_UP = "scale-up"  # a task in another slot or on another node would mount the volume
+    REPOSITORY = "repository"  # a followed stack reads its repository with the secret
+    PREVIEWS = "previews"  # a preview group lets its previews use the secret or config
     ROLLBACK = "rollback"  # the service's previous spec or a revision of the stack names it
 
 
@@ -73,7 +75,7 @@ def find_references(view: StoreView, kind: ResourceKind, name: str) -> list[Refe
     """Return everything that needs the resource, with one reference per holder and active references first.
 
     `name` is the ID of a network, secret or config, the name of a volume, the hostname of a certificate, or an image reference with
-    a tag or a digest. A stack is listed only if none of its services is.
+    a tag or a digest. A stack's revisions are listed only if none of its services is.
     """
     references = [*_service_references(view, resource_key(kind, name))]
     if kind == "network":
@@ -81,6 +83,7 @@ def find_references(view: StoreView, kind: ResourceKind, name: str) -> list[Refe
     if kind == "volume":
         references += _templated_volume_references(view, name)
     references += (Reference(group, ReferenceReason.SPEC) for group in _referencing_groups(view, kind, name))
+    references += _setting_references(view, kind, name)
     listed_stacks = {reference.stack for reference in references}
     stacks = (stack for stack in _referencing_stacks(view, kind, name) if stack.spec.name not in listed_stacks)
     references += (Reference(stack, ReferenceReason.ROLLBACK) for stack in stacks)
@@ -145,6 +148,24 @@ def _referencing_groups(view: StoreView, kind: ResourceKind, name: str) -> Itera
         yield from (group for group in view.all(PreviewGroup) if group.spec.basic_auth_secret == name)
     elif kind == "certificate" and (holder := preview_groups_by_wildcard(view).get(name)):
         yield holder
+
+
+def _setting_references(view: StoreView, kind: ResourceKind, id: str) -> Iterator[Reference]:
+    """Yield the stacks and preview groups whose settings have the name of a secret or config."""
+    file: Secret | Config | None = None
+    if kind == "secret":
+        file = view.get(Secret, id)
+    elif kind == "config":
+        file = view.get(Config, id)
+    if file is None or file.pending_delete:
+        return
+
+    if isinstance(file, Secret):
+        for stack in view.find(Stack, "git_secret", file.spec.name):
+            yield Reference(stack, ReferenceReason.REPOSITORY)
+    for group in view.all(PreviewGroup):
+        if is_listed_by_group(file, group):
+            yield Reference(group, ReferenceReason.PREVIEWS)
 
 
 def _network_attachments(view: StoreView, id: str) -> Iterator[Reference]:

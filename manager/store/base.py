@@ -172,7 +172,7 @@ class StoreView(Protocol):
           "scale" (see `scale_key`), "container_name" ("postgres", or "shop-db-*" if a compose service sets none).
         * Service: "numbered_name" and "yields_to" (names that two stacks may both have, see manager/state/services/network_names.py).
         * Service: "uses", "past_uses" and "rollback" (resources of the current spec, past templates and the previous spec).
-          Stack: "rollback" (resources of all revisions). Only manager/state/references.py interprets these.
+          Stack: "rollback" (resources of all revisions), "git_secret" (its name). Only manager/state/references.py interprets these.
         * Service, Network, Secret and Config: "pending_delete" ("true").
         * RegistryTag, RegistryManifest and RegistryBlob: "repository".
         * RegistryTag: "manifest". RegistryManifest: "names" (referenced blobs and manifests), "subject".

@@ -339,6 +339,10 @@ def _past_template_keys(service: Service) -> Iterable[str]:
     return dict.fromkeys(key for past in service.past_templates.values() for key in template_resource_keys(past))
 
 
+def _git_secret_keys(stack: Stack) -> Iterable[str]:
+    return _optional_key(stack.follow.secret.lower() if stack.follow else "")
+
+
 def _revision_keys(stack: Stack) -> Iterable[str]:
     return dict.fromkeys(key for each in stack.revisions for key in revision_resource_keys(stack.spec.name, each))
 
@@ -463,7 +467,10 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "imported": _index_on("imported_paths", "stack")(lambda pin: (pin.stack,) if pin.imported_paths else ()),
         "host_path": _index_on("host_paths")(lambda pin: host_path_keys(pin.host_paths)),
     },
-    Stack: {"rollback": _index_on("revisions")(_revision_keys)},
+    Stack: {
+        "rollback": _index_on("revisions")(_revision_keys),
+        "git_secret": _index_on("follow", ignores_case=True)(_git_secret_keys),
+    },
     Secret: {"pending_delete": _PENDING_DELETE_INDEX},
     Config: {"pending_delete": _PENDING_DELETE_INDEX},
     Task: {

@@ -49,6 +49,6 @@ def check_secret_or_config_unused(view: StoreView, object: Secret | Config) -> N
         plural = "services" if len(users) > 1 else "service"
         raise InvalidArgument(f"{kind} '{object.spec.name}' is in use by the following {plural}: {', '.join(users)}")
     for reference in references:
-        if isinstance(reference.holder, PreviewGroup):
+        if isinstance(reference.holder, PreviewGroup) and reference.is_active:
             holder = describe_holder(view, reference)
             raise InvalidArgument(f"{kind} '{object.spec.name}' is in use as the password of {holder}")

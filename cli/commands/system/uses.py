@@ -42,7 +42,7 @@ class ResourceConsumer(NamedTuple):
     kind: str
     name: str
     node: str = ""
-    needed_for: str = ""  # "rollback" or "scale-up" if nothing uses the resource now
+    needed_for: str = ""  # one of _IDLE_REASONS if no task uses the resource now
 
 
 _KINDS = {
@@ -62,6 +62,7 @@ _COLUMNS: Columns = {
 }
 
 _REFERENCES_PATH = "/shoal/v1/cluster/references"
+_IDLE_REASONS = ("rollback", "scale-up", "repository", "previews")
 _UNAVAILABLE_STATUSES = (404, 406, 503)  # the daemon lacks the endpoint, or is not a manager
 _HEX_ID = re.compile(r"[0-9a-f]{64}")  # of an image, or the name of an anonymous volume
 _IMAGE_ID_PREFIX = re.compile(r"(sha256:)?[0-9a-f]{4,64}")  # a shorter word, such as db, is rarely meant as one
@@ -87,7 +88,7 @@ _INCOMPLETE_SEARCH_NOTE = (
 def who_uses(session: CliSession, thing: str, kind: str | None, form: str, quiet: bool) -> None:
     """Lists the services and standalone containers that use the resource. Stopped ones are included, except when searching for a port.
 
-    Services and stacks that need the resource only for a rollback or after scaling up are listed too, except with --quiet.
+    Those that need it only for a rollback, after scaling up or to read a repository are listed too, except with --quiet.
     """
     info = session.client.get("/info")
     by_kind = _find_resources(session.client, kind, thing, info["Name"])
@@ -156,7 +157,7 @@ def _find_cluster_consumers(client: DaemonClient, kind: str, name: str, used: st
     for service in () if is_image_id else _list_or_empty(client, "/services", filters={_KINDS[kind].filter: [name]}):
         yield ResourceConsumer(used, "service", service["Spec"]["Name"])
     for reference in () if kind == "port" or is_image_id else _list_references(client, kind, name):
-        if reference["Reason"] in ("rollback", "scale-up"):
+        if reference["Reason"] in _IDLE_REASONS:
             yield ResourceConsumer(used, reference["Kind"], reference["Name"], needed_for=reference["Reason"])
 
 

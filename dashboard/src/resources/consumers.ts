@@ -8,13 +8,21 @@ export interface Reference {
   Kind: "service" | "stack" | "preview group";
   ID: string;
   Name: string;
-  Reason: "spec" | "running" | "scale-up" | "rollback";
+  Reason: "spec" | "running" | "scale-up" | "rollback" | "repository" | "previews";
 }
 
 export const referencesPath = (kind: string): string => `/shoal/v1/cluster/references?kind=${kind}`;
 
 export function referenceConsumer({ Kind, ID, Name, Reason }: Reference): Consumer {
-  if (Kind === "preview group") return { name: `previews of ${Name}`, href: pageUrl("stacks") };
+  if (Kind === "preview group") {
+    const previews = { name: `previews of ${Name}`, href: pageUrl("stacks") };
+    const warning = `Previews of ${Name} that use it can no longer be deployed.`;
+    return Reason === "previews" ? { ...previews, isIdle: true, warning } : previews;
+  }
+  if (Reason === "repository") {
+    const warning = `Stack ${Name} reads its Git repository with it, and will deploy no more commits.`;
+    return { name: `${Name} (Git access)`, href: pageUrl("stacks", Name), isIdle: true, warning };
+  }
   const isIdle = Reason === "rollback" || Reason === "scale-up";
   const href = Kind === "service" ? pageUrl("services", ID) : pageUrl("stacks", Name);
   return { name: isIdle ? `${Name} (for ${Reason})` : Name, href, isIdle };

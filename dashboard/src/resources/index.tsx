@@ -7,6 +7,7 @@ import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
 import { Loading } from "../ui/loading";
+import { Notice } from "../ui/notice";
 import { PageHeader } from "../ui/page-header";
 import { useEvents, useFetch } from "../ui/data-hooks";
 import { compareNames } from "../ui/order";
@@ -70,15 +71,17 @@ export function ResourceList<T extends Resource>({
     .sort((a, b) => compareNames(a.name, b.name));
 
   const remove = async (resource: T): Promise<void> => {
-    if (
-      !(await askConfirmation({
-        title: `Remove ${singular} ${resource.name}?`,
-        text: removalWarning,
-        action: "Remove",
-        danger: true,
-      }))
-    )
-      return;
+    const warnings = consumersOf(consumers, resource.id).flatMap(({ warning }) => warning ?? []);
+    const text = (
+      <>
+        {warnings.map((warning) => (
+          <Notice tone="warn">{warning}</Notice>
+        ))}
+        {removalWarning}
+      </>
+    );
+    const title = `Remove ${singular} ${resource.name}?`;
+    if (!(await askConfirmation({ title, text, action: "Remove", danger: true }))) return;
     await runWithToast(
       () => sendJson("DELETE", `/${kind}/${encodeURIComponent(resource.id)}`),
       `Removed ${resource.name}.`,
@@ -93,7 +96,7 @@ export function ResourceList<T extends Resource>({
     {
       title: "Used by",
       minViewport: columns.some(({ minViewport }) => !minViewport) ? "half" : undefined, // a phone fits three columns
-      cell: ({ id }) => <ConsumerList consumers={consumersOf(consumers, id)} />,
+      cell: ({ id }) => <ConsumerList consumers={references && consumersOf(consumers, id)} />,
     },
     ...columns,
   ];

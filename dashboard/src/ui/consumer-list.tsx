@@ -2,12 +2,15 @@
 export interface Consumer {
   name: string;
   href: string;
-  /** True if the resource is needed only for a rollback or after scaling up, which does not prevent its removal. */
+  /** True if no task needs the resource now, so that it can be removed. */
   isIdle?: boolean;
+  /** What stops working if it is removed. */
+  warning?: string;
 }
 
-/** Shows what uses a resource: the name if there is one user, otherwise the count. */
-export function ConsumerList({ consumers }: { consumers: readonly Consumer[] }) {
+/** Shows what uses a resource: the name if there is one user, otherwise all names. Null means unknown. */
+export function ConsumerList({ consumers }: { consumers: readonly Consumer[] | null }) {
+  if (!consumers) return <span class="hint">unknown</span>;
   const [first] = consumers;
   if (!first) return <span class="hint">unused</span>;
   const names = consumers.map(({ name }) => name).join(", ");

@@ -100,7 +100,8 @@ def describe_resource_uses(view: StoreView, resource: StoredResource) -> Iterato
     kind = _RESOURCE_KINDS[type(resource)]
     subject = f"{kind} {resource.spec.name}"
     for reference in find_references(view, kind, resource.id):
-        yield _describe_use(view, subject, reference)
+        if reference.reason is not ReferenceReason.PREVIEWS:  # the loop below also covers networks
+            yield _describe_use(view, subject, reference)
 
     for group in view.all(PreviewGroup):
         spec = group.spec

@@ -13,11 +13,15 @@ from common.model import (
     Node,
     NodeDescription,
     Service,
+    Stack,
+    StackSpec,
     Volume,
     VolumePlacement,
     VolumePlacementSpec,
 )
 from common.model.node import NodeStatus
+from common.model.preview import PreviewGroup, PreviewGroupSpec
+from common.model.stack import GitOpsSource
 from common.model.target import BackupTargetSpec
 from common.protocol import references
 from common.protocol.node_data import LEAVE_WARNINGS_PATH, NODE_DATA_PATH
@@ -108,6 +112,19 @@ async def test_hostname_that_a_rollback_can_reach_still_needs_its_certificate(
     for command, holder in (("a", "shop_web"), ("b", "shop")):
         await deploy(manager, {"web": {"command": [command]}})
         assert await holders(manager, "certificate", "old.example.com") == [(holder, "rollback")]
+
+
+async def test_secrets_that_settings_name_are_listed_but_can_be_removed(manager: Api) -> None:
+    for name in ("Token", "api-key"):
+        await manager.post("/secrets/create", {"Name": name, "Data": "eA=="})
+    stack = Stack(id="site", spec=StackSpec(name="site"), follow=GitOpsSource(secret="token"))
+    group = PreviewGroup(id="pr", spec=PreviewGroupSpec(name="pr", secrets=["api-key"]))
+    await manager.store.commit([PutObject(stack), PutObject(group)])
+
+    assert await holders(manager, "secret", "Token") == [("site", "repository")]
+    assert await holders(manager, "secret", "api-key") == [("pr", "previews")]
+    for name in ("Token", "api-key"):
+        assert (await manager.call("DELETE", f"/secrets/{name}"))[0] == 204
 
 
 async def test_unknown_kind_is_rejected(manager: Api) -> None:
