@@ -39,6 +39,7 @@ class Reason(StrEnum):
     CONTAINER_LOST = "container_lost"  # without an exit, as after a restore of the node's disk
     DEPENDENCY_RESTARTING = "dependency_restarting"  # after a crash, but not in a crash loop
     AWAITS_PROMOTION = "awaits_promotion"  # the update's canary is up
+    PULL_DENIED = "pull_denied"  # the registry wants other credentials, or hides that it lacks the image
 
 
 VOLUME_WAITS = (Reason.VOLUME_MOVING, Reason.VOLUME_FAILOVER)
@@ -62,6 +63,7 @@ class ErrorCode(StrEnum):
     NO_SUCH_STACK = "no_such_stack"
     NO_SUCH_CONTAINER = "no_such_container"
     NO_SUCH_IMAGE = "no_such_image"
+    PULL_DENIED = "pull_denied"  # rejects a deploy; see Reason.PULL_DENIED
     OTHER_PLATFORM = "other_platform"  # the node has the image only for another platform
     KEPT_BASE_UNAVAILABLE = "kept_base_unavailable"  # fails the build of a service with data
     WHOLE_CONTEXT_NEEDED = "whole_context_needed"  # fails a build with `partial=1`, which the client then repeats

@@ -21,10 +21,11 @@ EXIT_INTERRUPTED = 130
 
 
 class CliError(Exception):
-    """Base class for command failures. The process exits with `exit_code`."""
+    """Base class for command failures. The process exits with `exit_code`. `code` is that of the daemon's error, if any."""
 
-    def __init__(self, message: str, exit_code: int = 1) -> None:
+    def __init__(self, message: str, exit_code: int = 1, *, code: str = "") -> None:
         super().__init__(message)
+        self.code = code
         self.message = message
         self.exit_code = exit_code
 

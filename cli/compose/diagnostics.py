@@ -43,9 +43,11 @@ def warn_scale_ignored(service: str) -> None:
     )
 
 
-def raise_compose_errors(errors: Sequence[ComposeError], file: MergedComposeFiles, exit_code: int = 1) -> None:
+def raise_compose_errors(
+    errors: Sequence[ComposeError], file: MergedComposeFiles, exit_code: int = 1, code: str = ""
+) -> None:
     if errors:
-        raise CliError("\n".join(file.format_error(error) for error in errors), exit_code)
+        raise CliError("\n".join(file.format_error(error) for error in errors), exit_code, code=code)
 
 
 def _format_error(error: InvalidArgument, file: MergedComposeFiles | None) -> str:

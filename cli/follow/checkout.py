@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TextIO
 
 from cli.api.client import DaemonClient
-from cli.api.errors import CliError, ForeignPlatformError
+from cli.api.errors import ApiError, CliError, ForeignPlatformError
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.credentials import CredentialStore
@@ -51,8 +51,10 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
         for event in describe_alternatives(root):
             events.send(event)
         events.send_error(error.message, field=error.field)
+    except ApiError as error:
+        events.send_error(error.reason, code=error.code)
     except CliError as error:
-        events.send_error(error.message)
+        events.send_error(error.message, code=error.code)
 
 
 def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None:

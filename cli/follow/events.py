@@ -33,12 +33,16 @@ class EventWriter(io.StringIO):
             self.send({"Log": masked[start : start + _MAX_TEXT_LENGTH]})
         return len(text)
 
-    def send_error(self, message: str, *, is_blocked: bool = False, needed_platform: str = "", field: str = "") -> None:
+    def send_error(
+        self, message: str, *, is_blocked: bool = False, needed_platform: str = "", field: str = "", code: str = ""
+    ) -> None:
         event: dict[str, Any] = {"Error": mask_credentials(self._mask(message))[:_MAX_TEXT_LENGTH]}
         if field:
             event["ErrorField"] = field
         if is_blocked:
             event["IsBlocked"] = True
+        if code:
+            event["ErrorCode"] = code
         if needed_platform:
             event["NeededPlatform"] = needed_platform
         self.send(event)

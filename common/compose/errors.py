@@ -22,8 +22,8 @@ class ComposeError(InvalidArgument):
     `instead` is the path that the user probably intended.
     """
 
-    def __init__(self, where: str, message: str, at: str = "", instead: str = "") -> None:
-        super().__init__(f"{where}: {message}" if where else message)
+    def __init__(self, where: str, message: str, at: str = "", instead: str = "", code: str = "") -> None:
+        super().__init__(f"{where}: {message}" if where else message, code=code)
         self.where = at or where
         self.instead = instead
 

@@ -31,11 +31,13 @@ class PinnedImage(Spec, frozen=True, kw_only=True):
     """Records what a service's image name resolved to at deploy time.
 
     `error` is set only in a request, which it causes to be rejected: neither a registry nor a node has an image of the service.
+    `is_denied` means that other credentials may resolve it.
     """
 
     digest: str = ""
     platforms: list[Platform] = []
     error: str = ""
+    is_denied: bool = False
 
 
 class ProjectOrigin(Spec, frozen=True, kw_only=True):
@@ -306,6 +308,7 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     - `author`: the name of the commit's author. Versions before 0.7.0 do not record it.
     - `blocked_commit`: the commit that a check has stopped, if that is the `error`.
     - `confirmed_commit`: the blocked commit that `stack sync --yes` lets through. An attempt may fetch a later one instead.
+    - `error_code`: the `ErrorCode` of `error`, if it has one. It only selects advice, so an older manager may drop it.
     - `log`, `log_size`: see manager/stacks/gitops/build_log.py.
     """
 
@@ -327,6 +330,7 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     author: str = ""
     blocked_commit: str = ""
     confirmed_commit: str = ""
+    error_code: str = ""
 
 
 class StackSpec(Spec, frozen=True, kw_only=True):

@@ -95,5 +95,6 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     dockerfile: FoundDockerfile | None = None
     error: str = ""
     error_field: str = ""  # the setting that caused `error`
+    error_code: str = ""  # of the daemon's response that caused `error`
     needed_platform: str = ""  # `error` is that this manager cannot run a step for that platform
     is_blocked: bool = False  # `error` is that of a check which `stack sync --yes` overrides

@@ -79,6 +79,11 @@ class DeployProblemJson(TypedDict):
     RestrictingUser: str
 
 
+class CauseJson(TypedDict):
+    Kind: str
+    Registry: str
+
+
 class ProblemJson(TypedDict):
     Level: str
     Check: str
@@ -89,6 +94,7 @@ class ProblemJson(TypedDict):
     DeployProblem: NotRequired[DeployProblemJson]
     Text: str
     Remedy: str
+    Cause: NotRequired[CauseJson]
 
 
 class BlockedFailoverJson(TypedDict):

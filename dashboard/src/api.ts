@@ -1,5 +1,6 @@
 /** The API client for the server that served the page. Every failure is an `ApiError` with a user-facing message. */
 import { signal } from "@preact/signals";
+import { nextSilence, rejectOnAbort } from "./silence";
 import { authorizationHeader } from "./token";
 
 export class ApiError extends Error {
@@ -32,16 +33,40 @@ async function readErrorMessage(response: Response): Promise<string> {
   return `The server responded with status ${response.status} (${response.statusText || "no reason given"}).`;
 }
 
-/** Sends a request like `fetch` and adds the session's Authorization header, unless it has one. */
+const TICKET_PATH = "/dashboard/ticket";
+const TICKET_TIMEOUT_MS = 8000; // the browser may pick a dead connection, and the next attempt takes another
+const UNREACHABLE_MESSAGE = "Cannot reach the server. Check that it is running and reachable from this browser.";
+const UNKNOWN_OUTCOME_MESSAGE =
+  "Cannot reach the server. The outcome is unknown: check whether the change took effect before you try again.";
+
+/** Waits for the next part of a response. `failure` is the message for a connection that breaks or goes silent. */
+async function receive<T>(part: Promise<T>, failure: string, signal?: AbortSignal | null): Promise<T> {
+  try {
+    return await rejectOnAbort(part, nextSilence());
+  } catch (error) {
+    if (signal?.aborted) throw error;
+    throw new ApiError(failure, 0);
+  }
+}
+
+/**
+ * Sends a request like `fetch` and adds the session's Authorization header, unless it has one. If the server goes silent,
+ * a read is aborted, which frees its connection. A write only fails, because an abort could cancel a running operation.
+ */
 export async function request(path: string, options: RequestInit = {}): Promise<Response> {
   const headers = new Headers(options.headers);
   if (authorizationHeader() && !headers.has("Authorization")) headers.set("Authorization", authorizationHeader());
+  const isRead = !options.method || path.startsWith(TICKET_PATH);
+  const attempt = new AbortController();
+  if (options.signal?.aborted) throw options.signal.reason;
+  options.signal?.addEventListener("abort", () => attempt.abort(options.signal?.reason));
   let response: Response;
   try {
-    response = await fetch(path, { ...options, headers });
+    const sent = fetch(path, { ...options, headers, signal: attempt.signal });
+    response = await receive(sent, isRead ? UNREACHABLE_MESSAGE : UNKNOWN_OUTCOME_MESSAGE, options.signal);
   } catch (error) {
-    if (options.signal?.aborted) throw error;
-    throw new ApiError("Cannot reach the server. Check that it is running and reachable from this browser.", 0);
+    if (isRead) attempt.abort();
+    throw error;
   }
   if (response.ok) return response;
   const code = response.headers.get("Shoal-Error-Code") ?? "";
@@ -52,14 +77,16 @@ export async function request(path: string, options: RequestInit = {}): Promise<
 }
 
 export async function getJson<T>(path: string, signal?: AbortSignal): Promise<T> {
-  return (await request(path, { signal: signal ?? null })).json() as Promise<T>;
+  const response = await request(path, { signal: signal ?? null });
+  return JSON.parse(await receive(response.text(), UNREACHABLE_MESSAGE, signal)) as T;
 }
 
 /** Sends `body` as JSON and returns the parsed response, or undefined if the response is empty. */
 export async function sendJson<T = void>(method: "POST" | "PUT" | "DELETE", path: string, body?: unknown): Promise<T> {
   const json =
     body === undefined ? {} : { body: JSON.stringify(body), headers: { "Content-Type": "application/json" } };
-  const text = await (await request(path, { method, ...json })).text();
+  const response = await request(path, { method, ...json });
+  const text = await receive(response.text(), UNKNOWN_OUTCOME_MESSAGE);
   return (text ? JSON.parse(text) : undefined) as T;
 }
 
@@ -68,7 +95,11 @@ export async function withTicket(path: string): Promise<URL> {
   const url = new URL(path, location.href);
   if (authorizationHeader()) {
     const target = encodeURIComponent(url.pathname + url.search);
-    const { ticket } = await sendJson<{ ticket: string }>("POST", `/dashboard/ticket?for=${target}`);
+    const options = { method: "POST", signal: AbortSignal.timeout(TICKET_TIMEOUT_MS) };
+    const response = await request(`${TICKET_PATH}?for=${target}`, options).catch((error: unknown) => {
+      throw error instanceof ApiError ? error : new ApiError(UNREACHABLE_MESSAGE, 0);
+    });
+    const { ticket } = (await receive(response.json(), UNREACHABLE_MESSAGE)) as { ticket: string };
     url.search += `${url.search ? "&" : "?"}ticket=${ticket}`;
   }
   return url;
@@ -113,9 +144,11 @@ export async function* streamBytes(
     socket.close();
     wake();
   };
+  const silence = nextSilence();
   signal.addEventListener("abort", closeSocket);
+  silence.addEventListener("abort", closeSocket);
   try {
-    while (!signal.aborted) {
+    while (!signal.aborted && !silence.aborted) {
       const next = queue.shift();
       if (next) yield next;
       else if (closeEvent) break;
@@ -123,16 +156,17 @@ export async function* streamBytes(
     }
   } finally {
     signal.removeEventListener("abort", closeSocket);
+    silence.removeEventListener("abort", closeSocket);
     socket.close();
   }
   if (signal.aborted) return;
-  if (!opened) await request(path, { signal }).then((response) => response.body?.cancel()); // WebSockets hide the error, so fetch it over HTTP
+  if (!opened && !silence.aborted) await request(path, { signal }).then((response) => response.body?.cancel()); // WebSockets hide the error, so fetch it over HTTP
   if (closeEvent?.code !== 1000) throw new ApiError("The server stopped responding.", 0);
 }
 
 /** Streams newline-delimited JSON, yielding one object per line. */
-export const streamJson = <T>(path: string, signal: AbortSignal): AsyncGenerator<T> =>
-  parseJsonLines(streamBytes(path, signal));
+export const streamJson = <T>(path: string, signal: AbortSignal, onOpen?: () => void): AsyncGenerator<T> =>
+  parseJsonLines(streamBytes(path, signal, onOpen));
 
 async function* parseJsonLines<T>(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<T> {
   const decoder = new TextDecoder();
@@ -167,7 +201,7 @@ export async function postWithProgress(
 ): Promise<void> {
   const headers = { "Content-Type": "application/json" };
   const response = await request(path, { method: "POST", body: JSON.stringify(body), headers });
-  for await (const message of parseJsonLines<ProgressMessage>(readBodyChunks(response))) {
+  for await (const message of parseJsonLines<ProgressMessage>(readBodyChunks(response, UNKNOWN_OUTCOME_MESSAGE))) {
     if (message.error) throw new ApiError(message.error, response.status);
     onProgress(message);
   }
@@ -181,10 +215,14 @@ export async function postForJsonLines<T>(
 ): Promise<AsyncGenerator<T>> {
   const headers = { "Content-Type": "application/json" };
   const response = await request(path, { method: "POST", body: JSON.stringify(body), headers, signal });
-  return parseJsonLines<T>(readBodyChunks(response));
+  return parseJsonLines<T>(readBodyChunks(response, UNREACHABLE_MESSAGE, signal));
 }
 
-async function* readBodyChunks(response: Response): AsyncGenerator<Uint8Array> {
+async function* readBodyChunks(response: Response, failure: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
   const reader = response.body?.getReader();
-  for (let next = await reader?.read(); next && !next.done; next = await reader?.read()) yield next.value;
+  while (reader) {
+    const { done, value } = await receive(reader.read(), failure, signal);
+    if (done) return;
+    yield value;
+  }
 }

@@ -1,4 +1,5 @@
 /** Pure functions that label the states of tasks, services and nodes. Problems come from the managers' findings. */
+import { describeFinding } from "./findings/causes";
 import { type Finding, findingTone } from "./findings/finding";
 import type { Node, Service, Task } from "./state";
 import type { Tone } from "./ui/status";
@@ -19,7 +20,7 @@ export function applyFindings(status: Health, findings: readonly Finding[]): Hea
   const worst = findings.find(({ InProgress }) => !InProgress);
   if (!worst) return status;
   const label = status.tone === "good" && worst.Level === "error" ? "failing" : status.label;
-  return { tone: findingTone(worst), label, reason: worst.Text, findings };
+  return { tone: findingTone(worst), label, reason: describeFinding(worst), findings };
 }
 
 export function nodeHealth(node: Node, findings: readonly Finding[]): Health {

@@ -4,6 +4,7 @@ import { streamJson } from "./api";
 import { findingsOf, invalidateFindings } from "./findings/store";
 import { type Health, type ServiceHealth, nodeHealth, serviceHealth } from "./health";
 import { currentTasks } from "./services/slots";
+import { reportSilence } from "./silence";
 import { type Cluster, type Node, type WatchMessage, EMPTY_CLUSTER, applyWatchMessages, groupBy } from "./state";
 
 const cluster = signal<Cluster>(EMPTY_CLUSTER);
@@ -30,17 +31,19 @@ export const healthByService = computed(() => {
 
 export const healthOfNode = (node: Node): Health => nodeHealth(node, findingsOf("node", node.name));
 
-/**
- * The stream's state. `waiting`: no data has arrived yet. `lost`: the displayed data is stale, and `retry` is the time
- * of the next attempt (Unix milliseconds).
- */
-export const connection = signal<{ state: "waiting" | "live" } | { state: "lost"; reason: string; retry: number }>({
+/** The stream's state. `waiting`: no data has arrived yet, so nothing may be shown as empty. `lost`: the data is stale. */
+export const connection = signal<{ state: "waiting" | "live" | "lost"; error: string }>({
   state: "waiting",
+  error: "",
 });
+
+/** Whether an attempt to connect is under way. */
+export const isConnecting = signal(false);
 
 const BATCH_WINDOW_MS = 60; // ms; changes within this window are rendered in one batch
 const BATCH_MS_PER_TASK = 0.03; // ms added to the window per task, because rendering takes longer
-const IDLE_TIMEOUT_MS = 40_000; // ms; idle timeout (the server sends a keepalive every 15 s)
+const IDLE_TIMEOUT_MS = 25_000; // ms; the server sends a keepalive every 15 s
+const MAX_CONNECT_TIMEOUT_MS = 200_000; // ms; a browser can take two minutes to try a domain's next address
 const MAX_BACKOFF_MS = 15_000; // ms; maximum reconnect backoff
 
 let wake: () => void = () => undefined;
@@ -48,11 +51,8 @@ let wake: () => void = () => undefined;
 /** Reconnects immediately, skipping the rest of the backoff. */
 export const reconnect = (): void => wake();
 
-async function readWatchStream(stop: AbortSignal, onActivity: () => void): Promise<void> {
-  const attempt = new AbortController();
-  const abortAttempt = (): void => attempt.abort();
-  stop.addEventListener("abort", abortAttempt);
-  let idleTimer = setTimeout(abortAttempt, IDLE_TIMEOUT_MS);
+async function readWatchStream(stop: AbortSignal, connectTimeoutMs: number, onActivity: () => void): Promise<void> {
+  let idleTimer = setTimeout(reportSilence, connectTimeoutMs);
   let pending: WatchMessage[] = [];
   let timer: ReturnType<typeof setTimeout> | undefined;
   const flush = (): void => {
@@ -61,14 +61,14 @@ async function readWatchStream(stop: AbortSignal, onActivity: () => void): Promi
     pending = [];
     batch(() => {
       cluster.value = applyWatchMessages(cluster.value, lines);
-      if (connection.value.state !== "live") connection.value = { state: "live" };
+      if (connection.value.state !== "live") connection.value = { state: "live", error: "" };
     });
   };
   try {
-    for await (const line of streamJson<WatchMessage>("/shoal/v1/cluster/watch", attempt.signal)) {
+    for await (const line of streamJson<WatchMessage>("/shoal/v1/cluster/watch", stop)) {
       onActivity();
       clearTimeout(idleTimer);
-      idleTimer = setTimeout(abortAttempt, IDLE_TIMEOUT_MS);
+      idleTimer = setTimeout(reportSilence, IDLE_TIMEOUT_MS);
       if (line.type === "still") continue;
       if (line.nodes || line.services || line.stacks || "gone" in line) invalidateFindings();
       pending.push(line);
@@ -80,22 +80,28 @@ async function readWatchStream(stop: AbortSignal, onActivity: () => void): Promi
       clearTimeout(timer);
       flush();
     }
-    stop.removeEventListener("abort", abortAttempt);
   }
 }
 
 /** Watches the cluster until `stop` aborts, reconnecting whenever the connection drops. */
 export async function watchCluster(stop: AbortSignal): Promise<void> {
   let backoff = 500;
+  let connectTimeoutMs = IDLE_TIMEOUT_MS;
+  const onActivity = (): void => {
+    backoff = 500;
+    connectTimeoutMs = IDLE_TIMEOUT_MS;
+  };
   while (!stop.aborted) {
     let reason = "The server closed the connection.";
+    isConnecting.value = true;
     try {
-      await readWatchStream(stop, () => (backoff = 500));
+      await readWatchStream(stop, connectTimeoutMs, onActivity);
     } catch (error) {
       reason = error instanceof Error ? error.message : String(error);
     }
     if (stop.aborted) return;
-    connection.value = { state: "lost", reason, retry: Date.now() + backoff };
+    isConnecting.value = false;
+    connection.value = { state: connection.value.state === "waiting" ? "waiting" : "lost", error: reason };
     await new Promise<void>((resolve) => {
       const timer = setTimeout(resolve, backoff);
       wake = () => {
@@ -105,5 +111,6 @@ export async function watchCluster(stop: AbortSignal): Promise<void> {
       stop.addEventListener("abort", wake, { once: true });
     });
     backoff = Math.min(backoff * 2, MAX_BACKOFF_MS);
+    connectTimeoutMs = Math.min(connectTimeoutMs * 2, MAX_CONNECT_TIMEOUT_MS);
   }
 }

@@ -84,6 +84,7 @@ class _Attempt:
         self._author = build.author
         self._image_attempts = build.image_attempts
         self._error = "the build stopped without a result: see the daemon log of the leader"
+        self._error_code = ""
         self._is_blocked = False
         self._wakeup = asyncio.Event()
 
@@ -124,6 +125,7 @@ class _Attempt:
         self._log.append(event.log)
         if event.error:
             self._error = event.error
+            self._error_code = event.error_code
             self._is_blocked = event.is_blocked
             self._log.append(f"ERROR: {event.error}\n")
         if event.source:
@@ -152,6 +154,6 @@ class _Attempt:
 
     def _with_result(self, stack: Stack, build: StackBuild) -> Stack:
         view = self._store.view()
-        stack = self._with_progress(stack, replace(build, finished_at=view.now))
+        stack = self._with_progress(stack, replace(build, finished_at=view.now, error_code=self._error_code))
         version = read_variables_version(view, stack)
         return finish_attempt(stack, build.attempt, self._error, view.now, version, is_blocked=self._is_blocked)

@@ -17,6 +17,7 @@ from manager.findings.nodes import is_unreachable_manager
 from manager.findings.overdue import cluster_backup_findings, format_last_success
 from manager.state.backups.backup_repositories import find_repository_hosts
 from manager.state.lookup import node_name, summarize_names, unique_node_name
+from manager.state.status.causes import Cause, CauseKind
 from manager.store.base import StoreView
 
 
@@ -50,9 +51,8 @@ def check_receivers(view: StoreView) -> Iterator[Finding]:
         if receiver.error:
             name = receiver.spec.name
             text = f"notifications to {name} {_describe_failure(receiver)}"
-            yield Finding(
-                Kind.RECEIVER, WARNING, name, text, f"send a test notification with `shoal notify test {name}`"
-            )
+            remedy = f"send a test notification with `shoal notify test {name}`"
+            yield Finding(Kind.RECEIVER, WARNING, name, text, remedy, cause=Cause(CauseKind.RECEIVER_FAILING))
 
 
 def check_accounts(view: StoreView) -> Iterator[Finding]:
@@ -61,7 +61,9 @@ def check_accounts(view: StoreView) -> Iterator[Finding]:
             name = account.spec.name
             text = f"the cluster's credentials for {name} {_describe_failure(account)}"
             hint = f"replace them with `shoal registry login {name}`; until then, image pulls for new tasks may fail"
-            yield Finding(Kind.REGISTRY_CREDENTIALS, WARNING, "", text, hint)
+            yield Finding(
+                Kind.REGISTRY_CREDENTIALS, WARNING, "", text, hint, cause=Cause(CauseKind.CREDENTIALS_FAILING, name)
+            )
 
 
 def _describe_failure(failing: Receiver | ClusterCredentials) -> str:

@@ -6,6 +6,7 @@ from enum import Enum, StrEnum, auto, unique
 from typing import NamedTuple
 
 from common.protocol.checkup import DoctorFinding
+from manager.state.status.causes import Cause
 
 # The topics of notifications. A leader of an earlier release cannot resolve a stored alert with any other topic.
 SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LOSSES, REPLICATION, DEPLOYS = TOPICS = (
@@ -154,6 +155,7 @@ class Finding(NamedTuple):
     stack: str = ""
     alert_subject: str | None = None
     deploy_problem: DeployProblem | None = None
+    cause: Cause | None = None
 
     @classmethod
     def from_doctor_finding(cls, kind: Kind, subject: str, finding: DoctorFinding) -> Finding:

@@ -87,7 +87,7 @@ def _verdict_findings(view: StoreView, service: Service, verdict: ServiceVerdict
             continue
         kind = Kind[problem.check.upper()]
         origin = _describe_unfinished_deploy(view, service) if kind in (Kind.TASKS, Kind.UPDATE, Kind.PORT) else ""
-        yield Finding(kind, problem.level, name, problem.text + origin, problem.remedy)
+        yield Finding(kind, problem.level, name, problem.text + origin, problem.remedy, cause=problem.cause)
 
     if describe_service_state(service, verdict) == "starting":
         text = f"service {name} is not ready yet: {verdict.health.reason or 'its tasks are starting'}"

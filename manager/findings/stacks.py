@@ -8,6 +8,7 @@ from common.model import Revision, Service, Stack
 from common.model.stack import FAILED, ROLLED_BACK, StackBuild
 from common.protocol.checkup import WARNING
 from common.protocol.gitops_api import CHANGED_HOST_KEY_ADVICE
+from common.reasons import ErrorCode
 from common.text.commits import format_commit
 from manager.findings.finding import DeployProblem, DeployProblemKind, Finding, Kind
 from manager.findings.overdue import describe_last_git_poll
@@ -16,6 +17,7 @@ from manager.stacks.gitops.follow_user import has_lost_user
 from manager.stacks.history.deploy_history import find_latest_deploy
 from manager.state.access.commit_inputs import find_restricting_user
 from manager.state.stacks.progress import describe_revision
+from manager.state.status.causes import Cause, CauseKind
 from manager.store.base import StoreView
 
 STACK_ALERT_PREFIX = "stack "  # distinguishes a stack's alert from that of a service, whose name has no space
@@ -42,7 +44,8 @@ def _sync_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
         alert_subject = f"{STACK_ALERT_PREFIX}{name} at {format_commit(build.source.commit)}"
         remedy = _describe_sync_remedy(view, stack)
         problem = _identify_build_problem(view, stack, build)
-        yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, alert_subject, problem)
+        denied = Cause(CauseKind.PULL_DENIED) if build.error_code == ErrorCode.PULL_DENIED else None
+        yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, alert_subject, problem, denied)
 
 
 def _identify_build_problem(view: StoreView, stack: Stack, build: StackBuild) -> DeployProblem | None:

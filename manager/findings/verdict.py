@@ -29,6 +29,7 @@ from manager.state.status.problems import (
     TASKS,
     ServiceProblem,
     find_crash_loop_problem,
+    find_denied_pull,
     find_port_problem,
     find_reload_problem,
     find_restore_problem,
@@ -85,6 +86,8 @@ class ServiceAssessor:
             task_problem = task_problem._replace(remedy=suggest_failover(self._view, service) or task_problem.remedy)
         if task_problem is None or task_problem.level != ERROR:
             task_problem = find_crash_loop_problem(service, health, restarts) or task_problem
+        if task_problem and task_problem.cause and (denied := find_denied_pull(self._view, service)):
+            task_problem = task_problem._replace(cause=denied)
 
         problems = [*filter(None, (task_problem, find_port_problem(self._view, service)))]
         problems += filter(None, (find_restore_problem(self._view, service), find_reload_problem(self._view, service)))

@@ -230,6 +230,7 @@ class MockDashboardServer:
         self.streams = set()  # one queue of lines per watcher; None closes the stream
         self.token = None  # if set, required for login
         self.tickets = tickets.AuthTicketStore()
+        self.is_unavailable = False  # if set, only the page and its session are served
         self.role = "admin"
         self.host = "localhost"
         self.responses = generate_fixed_responses()
@@ -282,6 +283,8 @@ class MockDashboardServer:
         token = tickets.bearer_token(request) or self.tickets.redeem(tickets.ticket_key_from_request(request)).decode()
         if self.token and not is_public and token != self.token:
             return web.json_response({"message": "the token is no longer valid"}, status=401)
+        if self.is_unavailable and not request.path.startswith("/dashboard/"):
+            return web.json_response({"message": "no manager responds"}, status=503)
         response = await handler(request)
         if not response.prepared:
             response.headers.update(SECURITY_HEADERS)

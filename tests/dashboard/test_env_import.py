@@ -58,7 +58,7 @@ def add_receiver_after_an_error(page: Page, url: str) -> None:
     button(page, "Add").click()
     dialog.get_by_label("Name").fill("chat")
     dialog.get_by_label("URL").fill("not a URL")
-    dialog.get_by_label("deployed").check()
+    dialog.get_by_label("successful deploys").check()
     button(dialog, "Add").click()
     expect(dialog.get_by_label("URL")).to_have_attribute("aria-invalid", "true")
 
@@ -113,5 +113,5 @@ def test_uploaded_file_is_saved_applied_and_announced(
     (request,) = sink.messages()
     deploy = request["body"]["Deploy"]
     assert (deploy["Revision"], deploy["Note"]) == (2, "variables PASSWORD")
-    assert "shop.localhost" in deploy["Addresses"][0]
+    assert deploy["Addresses"] == []  # its only name is under .localhost
     assert "PASSWORD=grüner-apfel" in shoald.shoal("service", "inspect", "shop_web").stdout

@@ -144,7 +144,7 @@ def add_receiver(page: Page, url: str) -> None:
     button(page, "Add").click()
     dialog = page.get_by_role("dialog")
     fill_fields(dialog, {"Name": "releases", "URL": url})
-    dialog.get_by_label("deployed", exact=True).check()
+    dialog.get_by_label("successful deploys", exact=True).check()
     button(dialog, "Add").click()
     expect(dialog).to_be_hidden()
 

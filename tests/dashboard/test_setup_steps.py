@@ -23,6 +23,7 @@ def test_steps_appear_on_an_empty_cluster_and_later_on_request(visit, serve):
     page = visit(server.address, **PHONE)
     steps = page.get_by_role("region", name="Get started")
     expect(steps.get_by_role("link", name="Connect a repository")).to_have_attribute("href", "#/connect")
+    expect(steps.get_by_role("listitem").first).to_have_accessible_name("Backup target")
     expect(steps.get_by_role("listitem", name="Backup target")).to_contain_text("done")
     expect(steps.get_by_role("listitem", name="Application")).not_to_contain_text("done")
     assert page.evaluate("document.documentElement.scrollWidth <= screen.width")

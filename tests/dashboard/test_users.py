@@ -96,7 +96,7 @@ def test_new_user_connects_with_the_shown_commands_until_removed(page: Page, sho
     ):
         expect_rejected_field(page, label, message)
         dialog.get_by_label(label).fill(correction)
-    create_command = shown_text(page, "Equivalent command").inner_text()
+    create_command = shown_text(page, "Equivalent command").text_content()
     page.keyboard.press("Enter")
 
     token = shown_text(page, "Token").inner_text()

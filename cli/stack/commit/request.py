@@ -179,7 +179,7 @@ def _post_deployment(
         errors = read_deploy_error(error).get("Faults")
         if not errors:
             raise
-        raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code)
+        raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code, error.code)
         raise
     return with_notes(plan, notes)
 

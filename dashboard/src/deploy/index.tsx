@@ -95,7 +95,10 @@ export default function Deploy({ query }: PageProps) {
       toast(`Deployed ${Name} (revision ${Revision}).`);
     });
   const openFile = async (file: File | undefined): Promise<void> => {
-    if (file) updateDraft({ text: await file.text(), maskedText: "", isEdited: true, base: NO_BASE });
+    if (!file) return;
+    await runAction(async () =>
+      updateDraft({ text: await file.text(), maskedText: "", isEdited: true, base: NO_BASE }),
+    );
   };
   return (
     <>

@@ -3,11 +3,12 @@ import { sendJson } from "../api";
 import type { PageProps } from "../router";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
-import { summarizeError } from "../ui/errors";
+import { ReasonSummary } from "../ui/message";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { SuggestedFix } from "../ui/suggested-fix";
 import { RelativeTime } from "../ui/time";
+import { toast } from "../ui/toast";
 import { formatCount } from "../ui/units";
 import { type Checkup, type FindingGroup, LEVEL_TONES, groupFindings, formatNodeList } from "./findings";
 import "./doctor.css";
@@ -15,6 +16,12 @@ import "./doctor.css";
 const NETWORK_TOPICS = ["network", "firewall"]; // the topics that `shoal network doctor` checks
 
 type Result = { checkup: Checkup; at: number } | { error: string };
+
+function reportRepairs(result: Result): void {
+  if ("error" in result) return toast(result.error, true);
+  const count = result.checkup.findings.filter(({ level }) => level === "repaired").length;
+  toast(count ? `Repaired ${formatCount(count, "problem")}.` : "None of these problems has an automatic repair.");
+}
 
 /** Lists network and node problems, most severe first, each with a suggested fix. */
 export default function Doctor(_: PageProps) {
@@ -29,6 +36,7 @@ export default function Doctor(_: PageProps) {
       (checkup): Result => ({ checkup, at: Date.now() / 1000 }),
       (error: unknown): Result => ({ error: error instanceof Error ? error.message : String(error) }),
     );
+    if (repair) reportRepairs(next);
     if (!isMounted.current) return;
     setResult(next);
     setBusy(false);
@@ -103,7 +111,9 @@ function FindingItem({ group }: { group: FindingGroup }) {
     <li class={group.level}>
       <Status tone={LEVEL_TONES[group.level] ?? "off"}>{group.level}</Status>
       <div>
-        <p class="doctor-text">{summarizeError(group.text)}</p>
+        <p class="doctor-text">
+          <ReasonSummary reason={group.text} />
+        </p>
         <p class="hint" title={group.nodes.join(", ")}>
           {formatNodeList(group.nodes)} · {group.topic}
         </p>

@@ -1,4 +1,5 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
+import { connection } from "../live";
 import { type PageProps, pageUrl, replaceUrl } from "../router";
 import { canCall } from "../session";
 import { Dialog } from "../ui/dialog";
@@ -60,6 +61,7 @@ function EventList({ audit }: { audit: boolean }) {
     () => events.filter((row) => (!kind || row.kind === kind) && rowMatches(row, text)),
     [events, kind, text],
   );
+  const isLoaded = stream.isOpen.value && (audit || connection.value.state !== "waiting");
   const newCount = frozen ? stream.rows.value.findIndex((row) => row === frozen[0]) : 0;
   return (
     <>
@@ -78,7 +80,8 @@ function EventList({ audit }: { audit: boolean }) {
           ))}
         </select>
         <span role="status">
-          {stream.error.value ? <Status tone="bad">{stream.error.value}</Status> : <Status tone="good">Live</Status>}
+          {stream.error.value && <Status tone="bad">{stream.error.value}</Status>}
+          {!stream.error.value && isLoaded && <Status tone="good">Live</Status>}
         </span>
       </div>
       {rows.length ? (
@@ -92,9 +95,11 @@ function EventList({ audit }: { audit: boolean }) {
           />
         </div>
       ) : (
-        <EmptyState title={events.length ? "No matches" : "No events in the last 24 hours"}>
-          {!events.length && "New events appear here as they occur."}
-        </EmptyState>
+        isLoaded && (
+          <EmptyState title={events.length ? "No matches" : "No events in the last 24 hours"}>
+            {!events.length && "New events appear here as they occur."}
+          </EmptyState>
+        )
       )}
       {newCount > 0 && (
         <button class="events-new" onClick={() => scrollTo({ top: 0 })}>

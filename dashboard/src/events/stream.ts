@@ -21,6 +21,7 @@ const RECONNECT_DELAY_MS = 3000; // ms; reconnect delay
 export class EventStream {
   readonly rows = signal<readonly EventRow[]>([]);
   readonly error = signal("");
+  readonly isOpen = signal(false);
   private readonly abort = new AbortController();
   private pending: EventRow[] = [];
   private newestTime = 0;
@@ -31,6 +32,7 @@ export class EventStream {
   constructor(private readonly audit: boolean) {
     this.stopTaskWatch = audit ? () => undefined : effect(() => this.addTaskEvents());
     if (canCall(audit ? "GET /shoal/v1/cluster/audit" : "GET /events")) void this.run();
+    else this.isOpen.value = true; // all rows come from the tasks
   }
 
   close(): void {
@@ -70,7 +72,11 @@ export class EventStream {
     const since = this.newestTime || Date.now() / 1000 - HISTORY_SECONDS;
     const resumeTime = this.newestTime;
     const path = this.audit ? "/shoal/v1/cluster/audit" : "/events";
-    for await (const line of streamJson<unknown>(`${path}?since=${since.toFixed(6)}`, this.abort.signal)) {
+    const onOpen = (): void => {
+      this.error.value = "";
+      this.isOpen.value = true;
+    };
+    for await (const line of streamJson<unknown>(`${path}?since=${since.toFixed(6)}`, this.abort.signal, onOpen)) {
       if (!this.audit && !isRelevantEvent(line as DockerEvent)) continue;
       const row = this.audit ? rowFromAuditRecord(line as AuditRecord) : rowFromEvent(line as DockerEvent);
       if (row.at <= resumeTime) continue;
@@ -81,7 +87,6 @@ export class EventStream {
 
   private flush(): void {
     if (!this.pending.length) return;
-    this.error.value = "";
     this.add(this.pending);
     this.pending = [];
   }

@@ -21,6 +21,7 @@ export interface Finding {
   Stack: string;
   InProgress: boolean; // part of every deploy, such as a service that is starting
   DeployProblem?: DeployProblem;
+  Cause?: { Kind: string; Registry: string }; // see manager/state/status/causes.py
   isPreview?: boolean; // a preview's findings do not affect the cluster's status
 }
 

@@ -3,12 +3,13 @@ import type { Health } from "../health";
 import { nodes, services } from "../live";
 import { pageUrl } from "../router";
 import { DeployProblemView, explainDeployProblem } from "../stacks/deploy-problem";
-import { summarizeError } from "../ui/errors";
+import { ReasonSummary } from "../ui/message";
 import { ReasonNotice } from "../ui/notice";
 import { Status } from "../ui/status";
-import { SuggestedFix } from "../ui/suggested-fix";
+import { describeFinding } from "./causes";
 import { type Finding, findingTone } from "./finding";
 import "./findings.css";
+import { Remedy } from "./remedy";
 import { clusterFindings, findings } from "./store";
 
 const COLLAPSED_COUNT = 5; // findings shown until the user expands the list
@@ -23,13 +24,14 @@ function subjectUrl({ SubjectType, Subject }: Finding): string | undefined {
 }
 
 function FindingText({ finding }: { finding: Finding }) {
-  if (explainDeployProblem(finding)) return <DeployProblemView key={finding.Subject} finding={finding} />;
+  if (!finding.Cause && explainDeployProblem(finding))
+    return <DeployProblemView key={finding.Subject} finding={finding} />;
   return (
     <>
       <a href={subjectUrl(finding)} title={finding.Text}>
-        {summarizeError(finding.Text)}
+        <ReasonSummary reason={describeFinding(finding)} />
       </a>
-      {finding.Remedy && <SuggestedFix step={finding.Remedy} />}
+      <Remedy finding={finding} />
     </>
   );
 }
@@ -66,7 +68,11 @@ export function FindingNotices({ health }: { health: Health }) {
   return (
     <>
       {list.map((finding) => (
-        <ReasonNotice tone={findingTone(finding)} reason={finding.Text} fix={finding.Remedy} />
+        <ReasonNotice
+          tone={findingTone(finding)}
+          reason={describeFinding(finding)}
+          footer={<Remedy finding={finding} isOnOwnPage />}
+        />
       ))}
     </>
   );

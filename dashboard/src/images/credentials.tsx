@@ -1,45 +1,90 @@
+import { useState } from "preact/hooks";
+import { sendJson } from "../api";
 import { useEvents, useFetch } from "../ui/data-hooks";
+import { askConfirmation } from "../ui/dialog";
+import { Loading } from "../ui/loading";
 import { Table } from "../ui/table";
-
-export const CREDENTIALS_PATH = "/shoal/v1/cluster/accounts";
-
-interface RegistryCredential {
-  ID: string;
-  Spec: { Name: string; Username: string; Helper: string; Shared: boolean };
-  Trouble: string;
-}
+import { runWithToast } from "../ui/toast";
+import { isNarrow } from "../ui/viewport";
+import { CredentialsDialog } from "./credentials-dialog";
+import { CREDENTIALS_PATH, type RegistryCredential } from "./login";
 
 /** Lists the cluster's credentials for external registries and whether each registry accepts them. Admins only. */
 export function RegistryCredentials() {
-  const [credentials, , reload] = useFetch<RegistryCredential[]>(CREDENTIALS_PATH);
+  const [credentials, error, reload] = useFetch<RegistryCredential[]>(CREDENTIALS_PATH);
+  const [edited, setEdited] = useState<string | null>(null); // the registry in the dialog
   useEvents(["registry"], reload);
-  if (!credentials?.length) return null;
+
+  const remove = async (registry: string): Promise<void> => {
+    const text = "Running tasks are not affected. New tasks may fail on nodes that have not pulled their image.";
+    const title = `Remove the credentials for ${registry}?`;
+    if (!(await askConfirmation({ title, text, action: "Remove", danger: true }))) return;
+    const path = `${CREDENTIALS_PATH}/${encodeURIComponent(registry)}`;
+    await runWithToast(() => sendJson("DELETE", path), `Removed the credentials for ${registry}.`);
+    await reload();
+  };
+  const close = (): void => {
+    setEdited(null);
+    void reload();
+  };
   return (
-    <>
-      <h2 class="images-heading">Registry credentials</h2>
-      <Table
-        label="Registry credentials"
-        rows={credentials}
-        rowKey={({ ID }) => ID}
-        columns={[
-          { title: "Registry", cell: ({ Spec }) => Spec.Name },
-          {
-            title: "State",
-            status: ({ Trouble }) => ({
-              tone: Trouble ? "bad" : "good",
-              label: Trouble ? "failing" : "healthy",
-              reason: Trouble,
-            }),
-          },
-          {
-            title: "User",
-            width: "20%",
-            minViewport: "half",
-            cell: ({ Spec }) => (Spec.Helper ? `helper: ${Spec.Helper}` : Spec.Username),
-          },
-          { title: "Shared", width: "80px", minViewport: "wide", cell: ({ Spec }) => (Spec.Shared ? "yes" : "no") },
-        ]}
-      />
-    </>
+    <section aria-label="Registry credentials">
+      <div class="section-header">
+        <h2>Registry credentials</h2>
+        <button onClick={() => setEdited("")}>Store credentials</button>
+      </div>
+      {error && <p class="error-text">{error}</p>}
+      {!credentials && !error && <Loading />}
+      {credentials?.length === 0 && <p class="hint">Store credentials, so that all nodes can pull private images.</p>}
+      {!!credentials?.length && (
+        <CredentialTable credentials={credentials} onReplace={setEdited} onRemove={(name) => void remove(name)} />
+      )}
+      {edited !== null && <CredentialsDialog registry={edited} onClose={close} />}
+    </section>
+  );
+}
+
+interface TableProps {
+  credentials: RegistryCredential[];
+  onReplace: (registry: string) => void;
+  onRemove: (registry: string) => void;
+}
+
+function CredentialTable({ credentials, onReplace, onRemove }: TableProps) {
+  const renderButtons = ({ Spec: { Name } }: RegistryCredential) => (
+    <div class="actions end">
+      <button class="small" aria-label={`Replace ${Name}`} onClick={() => onReplace(Name)}>
+        Replace
+      </button>
+      <button class="small destructive" aria-label={`Remove ${Name}`} onClick={() => onRemove(Name)}>
+        Remove
+      </button>
+    </div>
+  );
+  return (
+    <Table
+      label="Registry credentials"
+      rows={credentials}
+      rowKey={({ ID }) => ID}
+      columns={[
+        { title: "Registry", cell: ({ Spec }) => Spec.Name },
+        {
+          title: "State",
+          status: ({ Trouble }) => ({
+            tone: Trouble ? "bad" : "good",
+            label: Trouble ? "failing" : "healthy",
+            reason: Trouble,
+          }),
+        },
+        {
+          title: "User",
+          width: "20%",
+          minViewport: "half",
+          cell: ({ Spec }) => (Spec.Helper ? `helper: ${Spec.Helper}` : Spec.Username),
+        },
+        { title: "Shared", width: "80px", minViewport: "wide", cell: ({ Spec }) => (Spec.Shared ? "yes" : "no") },
+        { title: "", width: isNarrow.value ? "104px" : "200px", cell: renderButtons },
+      ]}
+    />
   );
 }

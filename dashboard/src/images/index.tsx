@@ -1,6 +1,7 @@
 import type { PageProps } from "../router";
 import { canCall } from "../session";
-import { CREDENTIALS_PATH, RegistryCredentials } from "./credentials";
+import { RegistryCredentials } from "./credentials";
+import { CREDENTIALS_PATH } from "./login";
 import { Repositories } from "./repositories";
 import { Tags } from "./tags";
 

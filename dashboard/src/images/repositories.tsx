@@ -5,6 +5,7 @@ import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
+import { RefreshButton } from "../ui/refresh-button";
 import { Status } from "../ui/status";
 import { Table } from "../ui/table";
 import { runWithToast } from "../ui/toast";
@@ -16,7 +17,7 @@ import type { GarbageCollectionResult, RegistryUsage } from "./registry";
 const GC_GRACE_SECONDS = 3600; // seconds; protects data uploaded by pushes in progress
 
 export function Repositories() {
-  const [usage, error, reload] = useFetch<RegistryUsage>("/shoal/v1/registry/usage");
+  const [usage, error, reload, refresh] = useFetch<RegistryUsage>("/shoal/v1/registry/usage");
   const [text, setText] = useState("");
   const rows = (usage?.repositories ?? []).filter((repository) =>
     repository.name.toLowerCase().includes(text.toLowerCase()),
@@ -45,7 +46,7 @@ export function Repositories() {
   return (
     <>
       <PageHeader title="Images">
-        <button onClick={() => void reload()}>Refresh</button>
+        <RefreshButton reload={refresh} />
         <button class="destructive" disabled={!usage?.repositories.length} onClick={() => void collectGarbage()}>
           Prune
         </button>

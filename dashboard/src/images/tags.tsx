@@ -4,6 +4,7 @@ import { pageUrl } from "../router";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { PageHeader } from "../ui/page-header";
+import { RefreshButton } from "../ui/refresh-button";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
@@ -15,7 +16,7 @@ import { type Tag, referencesToTag } from "./registry";
 /** Lists a repository's tags and the services and stacks that need them. */
 export function Tags({ repository }: { repository: string }) {
   const query = new URLSearchParams({ repository });
-  const [tags, error, reload] = useFetch<Tag[]>(`/shoal/v1/registry/tags?${query}`);
+  const [tags, error, reload, refresh] = useFetch<Tag[]>(`/shoal/v1/registry/tags?${query}`);
   const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath("image"));
   const consumersOf = (tag: Tag) => referencesToTag(references ?? [], repository, tag).map(referenceConsumer);
   useEvents(["service"], reloadReferences);
@@ -49,7 +50,7 @@ export function Tags({ repository }: { repository: string }) {
   return (
     <>
       <PageHeader title={repository} breadcrumbs={[{ title: "Images", href: pageUrl("images") }]}>
-        <button onClick={() => void reload()}>Refresh</button>
+        <RefreshButton reload={refresh} />
       </PageHeader>
       {error ? (
         <EmptyState title="Failed to load tags">{error}</EmptyState>
@@ -76,7 +77,7 @@ export function Tags({ repository }: { repository: string }) {
               },
               {
                 title: "Used by",
-                cell: (tag) => <ConsumerList consumers={consumersOf(tag)} />,
+                cell: (tag) => <ConsumerList consumers={references && consumersOf(tag)} />,
               },
               {
                 title: "",

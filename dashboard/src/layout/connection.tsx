@@ -1,18 +1,26 @@
-import { connection, reconnect } from "../live";
+import { connection, isConnecting, reconnect } from "../live";
 import { Status } from "../ui/status";
 
-/** Warns that the displayed data is stale. The notice overlays the edge of the page to avoid a layout shift. */
+/** Warns that the data is missing or stale. The notice overlays the edge of the page to avoid a layout shift. */
 export function ConnectionBanner() {
-  const status = connection.value;
+  const { state, error } = connection.value;
   return (
     <div role="alert">
-      {status.state === "lost" && (
+      {error && (
         <div class="connection-banner">
           <Status tone="bad" />
-          <p>
-            <strong>Connection lost.</strong> The data shown may be out of date. {status.reason}
-          </p>
-          <button onClick={reconnect}>Reconnect</button>
+          {state === "waiting" ? (
+            <p>
+              <strong>Cannot load the cluster.</strong> {error}
+            </p>
+          ) : (
+            <p>
+              <strong>Connection lost.</strong> The data shown may be out of date. {error}
+            </p>
+          )}
+          <button aria-live="off" disabled={isConnecting.value} onClick={reconnect}>
+            {isConnecting.value ? "Connecting…" : "Reconnect"}
+          </button>
         </div>
       )}
     </div>

@@ -1,4 +1,5 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { RemedyDialog } from "../findings/remedy-dialog";
 import { connection } from "../live";
 import { type Section, availableSections } from "../pages";
 import { pageUrl, currentLocation, restoreScroll } from "../router";
@@ -52,9 +53,7 @@ function SessionFooter() {
   return (
     <footer>
       <div class="server-status">
-        <Status
-          tone={connection.value.state === "live" ? "good" : connection.value.state === "lost" ? "bad" : "busy"}
-        />
+        <Status tone={connection.value.state === "live" ? "good" : connection.value.error ? "bad" : "busy"} />
         <span title={`Shoal ${current.version}`}>{current.server}</span>
       </div>
       <ThemeSwitch />
@@ -117,6 +116,7 @@ export function Layout() {
       <CommandPalette />
       <ConnectionBanner />
       <Toasts />
+      <RemedyDialog />
       <ConfirmationDialog />
     </div>
   );

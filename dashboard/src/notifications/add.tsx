@@ -5,6 +5,7 @@ import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { Field, SelectField, TextField } from "../ui/field";
 import { Form } from "../ui/form";
+import { toast } from "../ui/toast";
 import {
   RECEIVERS_PATH,
   TOPICS,
@@ -12,7 +13,7 @@ import {
   addReceiverCommand,
   isSmtpUrl,
   splitList,
-  topicName,
+  topicLabel,
 } from "./receivers";
 
 const FORMATS = [
@@ -26,8 +27,7 @@ const FORMATS = [
 function TopicsField({ topics, onChange }: { topics: string[]; onChange: (topics: string[]) => void }) {
   const select = (topic: string, isSelected: boolean): void =>
     onChange(isSelected ? [...topics, topic] : topics.filter((other) => other !== topic));
-  const hint =
-    "Without a selection, the receiver gets all topics except “deployed”, which announces successful deploys. “deploys” reports failed ones.";
+  const hint = "Without a selection, the receiver gets all topics except successful deploys.";
   return (
     <Field name="Topics" label="Topics" hint={hint}>
       {(control) => (
@@ -35,7 +35,7 @@ function TopicsField({ topics, onChange }: { topics: string[]; onChange: (topics
           {TOPICS.map((topic) => (
             <Checkbox
               key={topic}
-              label={topicName(topic)}
+              label={topicLabel(topic)}
               checked={topics.includes(topic)}
               onChange={(isSelected) => select(topic, isSelected)}
             />
@@ -70,6 +70,7 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
   };
   const submit = async (): Promise<void> => {
     await sendJson("POST", RECEIVERS_PATH, request);
+    toast(`Added ${request.Name}.`);
     onClose();
   };
   return (

@@ -4,6 +4,7 @@ import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
+import { RefreshButton } from "../ui/refresh-button";
 import { useFetch } from "../ui/data-hooks";
 import { Notice } from "../ui/notice";
 import { Table } from "../ui/table";
@@ -17,7 +18,7 @@ const receiverPath = ({ Spec }: Receiver): string => `${RECEIVERS_PATH}/${encode
 
 /** Lists the receivers of notifications with their delivery status. Admins only. */
 export default function Notifications() {
-  const [receivers, error, reload] = useFetch<Receiver[]>(RECEIVERS_PATH);
+  const [receivers, error, reload, refresh] = useFetch<Receiver[]>(RECEIVERS_PATH);
   const [adding, setAdding] = useState(false);
 
   const test = (receiver: Receiver): Promise<boolean> =>
@@ -40,7 +41,7 @@ export default function Notifications() {
   return (
     <>
       <PageHeader title="Notifications">
-        <button onClick={() => void reload()}>Refresh</button>
+        <RefreshButton reload={refresh} />
         <button class="primary" onClick={() => setAdding(true)}>
           Add
         </button>

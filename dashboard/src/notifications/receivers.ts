@@ -22,6 +22,10 @@ export const TOPICS = [
 /** Returns the name that the command line has for a topic of the API. */
 export const topicName = (topic: string): string => (topic === "accounts" ? "credentials" : topic);
 
+const DEPLOY_TOPIC_LABELS: Record<string, string> = { deploys: "failed deploys", deployed: "successful deploys" };
+
+export const topicLabel = (topic: string): string => DEPLOY_TOPIC_LABELS[topic] ?? topicName(topic);
+
 export interface Alert {
   Topic: string;
   About?: string;
@@ -71,5 +75,5 @@ export function deliveryHealth({ Trouble }: Receiver): Health {
 
 export function describeSubscription({ Spec }: Receiver): string {
   if (Spec.Form === "heartbeat") return "heartbeat every minute";
-  return [...Spec.Topics.map(topicName), ...Spec.Stacks].join(", ") || "all alerts";
+  return [...Spec.Topics.map(topicLabel), ...Spec.Stacks].join(", ") || "all alerts";
 }

@@ -14,7 +14,7 @@ export function RecentDeploys() {
   const deploys = details
     .flatMap((each) => listDeploys(each).map((revision) => ({ stack: each.Name, revision })))
     .sort((a, b) => Date.parse(b.revision.At) - Date.parse(a.revision.At));
-  if (!deploys.length) return <p class="hint">No stack has revisions: docker stack deploy does not record them.</p>;
+  if (!deploys.length) return <p class="hint">None is recorded. Those of docker stack deploy never are.</p>;
   return (
     <ul>
       {deploys.slice(0, MAX_DEPLOYS).map(({ stack, revision }) => (

@@ -93,7 +93,7 @@ function TargetStep() {
   return (
     <Step
       title="Backup target"
-      text="Choose where encrypted backups go, and schedule those of the cluster's state."
+      text="Choose where encrypted backups go, before a compose file refers to it."
       isDone={Boolean(targets?.length)}
     >
       <a class="button" href={pageUrl("targets")}>
@@ -123,7 +123,7 @@ function NotificationsStep() {
   return (
     <Step
       title="Notifications"
-      text="Add one receiver for alerts, and one with the topic “deployed” for successful deploys."
+      text="Add one receiver for alerts, and another for successful deploys."
       isDone={Boolean(receivers?.length)}
     >
       <a class="button" href={pageUrl("notify")}>
@@ -149,6 +149,7 @@ export function SetupSteps() {
   const stack = productionStacks.value[0]?.name;
   return (
     <ol>
+      <TargetStep />
       <ApplicationStep stack={stack} />
       {stack ? (
         <VariablesStep stack={stack} />
@@ -160,7 +161,6 @@ export function SetupSteps() {
         />
       )}
       <DomainStep />
-      <TargetStep />
       <VolumeBackupsStep />
       <NotificationsStep />
       <TeammatesStep />

@@ -9,7 +9,7 @@ import { useUsage } from "../usage/use-usage";
 import { CPU, MEMORY } from "../usage/buffer";
 import { type VersionGroup, compareVersions } from "./versions";
 
-const approve = (service: Service): Promise<boolean> =>
+export const approveUpdate = (service: Service): Promise<boolean> =>
   runWithToast(
     () => sendJson("POST", `/shoal/v1/cluster/services/${service.id}/approve`),
     `Approved. Updating the remaining tasks of ${service.name}.`,
@@ -27,7 +27,7 @@ export function Canary({ service, tasks }: { service: Service; tasks: readonly T
       <div class="section-header">
         <h2>Canary</h2>
         {canManage(service.stack) && (
-          <button class="primary" onClick={() => void approve(service)}>
+          <button class="primary" onClick={() => void approveUpdate(service)}>
             Approve
           </button>
         )}

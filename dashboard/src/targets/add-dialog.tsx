@@ -6,7 +6,6 @@ import { TextField } from "../ui/field";
 import { Form } from "../ui/form";
 import { addTarget, formatAddCommand } from "./requests";
 import { setKeyUnsaved, targetsWithUnsavedKey } from "./unsaved-keys";
-import { useLateErrors } from "./use-late-errors";
 
 interface Props {
   onAdded: (warnings: string[]) => Promise<void>;
@@ -24,7 +23,7 @@ export function AddTargetDialog({ onAdded, onClose }: Props) {
   const [isVerifying, setVerifying] = useState(false);
   const target = { name: name.trim(), repository: repository.trim(), credentials, key };
 
-  const submit = useLateErrors(async () => {
+  const submit = async (): Promise<void> => {
     const wasUnsaved = targetsWithUnsavedKey.value.includes(target.name);
     setKeyUnsaved(target.name, true); // before the request, whose response may never arrive
     setVerifying(true);
@@ -36,7 +35,7 @@ export function AddTargetDialog({ onAdded, onClose }: Props) {
     } finally {
       setVerifying(false);
     }
-  });
+  };
   return (
     <Dialog title="Add a backup target" onClose={onClose}>
       <Form

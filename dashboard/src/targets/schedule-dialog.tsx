@@ -5,6 +5,7 @@ import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { SelectField, TextField } from "../ui/field";
 import { FieldError, Form } from "../ui/form";
+import { toast } from "../ui/toast";
 import {
   SCHEDULE_PATH,
   type ScheduleReport,
@@ -52,6 +53,7 @@ export function ScheduleDialog({ report, targets, onSaved, onClose }: Props) {
       if (error instanceof ApiError && error.status === 409) setPrevious(await fetchSchedule());
       throw error;
     }
+    toast("Saved the schedule.");
     onClose();
   };
   const options = [...new Set([...targets, values.To])].map((name) => [name, name] as const);

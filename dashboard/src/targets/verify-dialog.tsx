@@ -5,14 +5,13 @@ import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { shellCommand } from "../ui/shell";
 import { toast } from "../ui/toast";
-import { useLateErrors } from "./use-late-errors";
 
 export function VerifyDialog({ name, onClose }: { name: string; onClose: () => void }) {
-  const submit = useLateErrors(async () => {
+  const submit = async (): Promise<void> => {
     await postWithProgress(`${BACKUPS_PATH}/check`, { Target: name }, () => undefined);
     toast(`Verified ${name}: no errors were found.`);
     onClose();
-  });
+  };
   return (
     <Dialog title={`Verify ${name}`} onClose={onClose}>
       <Form action="Verify" submit={submit} onCancel={onClose}>

@@ -1,13 +1,15 @@
+import type { Finding } from "../findings/finding";
+import { FindingNotices } from "../findings/list";
+import { findingsOf } from "../findings/store";
 import { taskHealth } from "../health";
 import { nodes, services, tasksByService } from "../live";
 import { pageUrl } from "../router";
 import { canCall } from "../session";
-import type { Task } from "../state";
+import type { Service, Task } from "../state";
 import { PropertyList } from "../ui/property-list";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { taskName } from "../ui/names";
-import { ReasonNotice } from "../ui/notice";
 import { RelativeTime } from "../ui/time";
 import { TaskCharts } from "../usage/charts";
 import { TaskTable } from "./list";
@@ -20,9 +22,16 @@ function siblings(task: Task): Task[] {
     .sort((a, b) => b.created - a.created);
 }
 
+/** Returns the service's finding about a denied pull, if that is why this task has not started. */
+function findDeniedPulls(task: Task, service: Service | undefined): Finding[] {
+  const hasNotStarted = task.state === "rejected" || task.retrying;
+  if (!service || !hasNotStarted || task.version !== service.version) return [];
+  return findingsOf("service", service.name).filter(({ Cause }) => Cause?.Kind === "pull_denied");
+}
+
 export function TaskDetail({ task }: { task: Task }) {
   const [service, node] = [services.value.get(task.service), nodes.value.get(task.node)];
-  const { tone, label, reason } = taskHealth(task, node);
+  const health = taskHealth(task, node);
   const others = siblings(task);
   return (
     <>
@@ -32,7 +41,7 @@ export function TaskDetail({ task }: { task: Task }) {
           { title: "Tasks", href: pageUrl("tasks") },
           ...(service ? [{ title: service.name, href: pageUrl("services", service.id) }] : []),
         ]}
-        note={<Status tone={tone}>{label}</Status>}
+        note={<Status tone={health.tone}>{health.label}</Status>}
       >
         <a class="button" href={pageUrl("logs", { task: task.id })}>
           Logs
@@ -43,7 +52,7 @@ export function TaskDetail({ task }: { task: Task }) {
           </a>
         )}
       </PageHeader>
-      {reason && <ReasonNotice tone={tone} reason={reason} />}
+      <FindingNotices health={{ ...health, findings: findDeniedPulls(task, service) }} />
       <PropertyList
         items={[
           ["Node", node && <a href={pageUrl("nodes", node.id)}>{node.name}</a>],

@@ -1,31 +1,51 @@
+import type { VNode } from "preact";
 import { useRef, useState } from "preact/hooks";
 
-/** Renders preformatted text with a button that copies it. Without clipboard access, the button selects the text. */
-export function CopyableText({ label, text }: { label: string; text: string }) {
+/** Returns the text as an element, and a button that copies it. Without clipboard access, the button selects the text. */
+function useCopyable(text: string): [content: VNode, button: VNode] {
   const element = useRef<HTMLPreElement>(null);
-  const [copiedText, setCopiedText] = useState<string | null>(null);
+  const [outcome, setOutcome] = useState<{ text: string; label: string } | null>(null);
   const copy = async (): Promise<void> => {
     try {
       await navigator.clipboard.writeText(text);
-      setCopiedText(text);
+      setOutcome({ text, label: "Copied" });
     } catch {
       if (element.current) getSelection()?.selectAllChildren(element.current);
+      setOutcome({ text, label: "Selected: copy it now" });
     }
   };
+  const button = (
+    <button type="button" aria-live="polite" onClick={() => void copy()}>
+      {outcome?.text === text ? outcome.label : "Copy"}
+    </button>
+  );
+  return [<pre ref={element}>{text}</pre>, button];
+}
+
+/** Renders preformatted text with a button that copies it. */
+export function CopyableText({ label, text }: { label: string; text: string }) {
+  const [content, button] = useCopyable(text);
   return (
     <div class="copyable" role="group" aria-label={label}>
       <div class="copyable-header">
         {label}
-        <button type="button" aria-live="polite" onClick={() => void copy()}>
-          {copiedText === text ? "Copied" : "Copy"}
-        </button>
+        {button}
       </div>
-      <pre ref={element}>{text}</pre>
+      {content}
     </div>
   );
 }
 
-/** Renders the commands that do the same as a form. They must not contain secret values. */
+/** Renders, folded, the commands that do the same as a form. They must not contain secret values. */
 export function EquivalentCommand({ lines }: { lines: readonly string[] }) {
-  return <CopyableText label="Equivalent command" text={lines.join("\n")} />;
+  const [content, button] = useCopyable(lines.join("\n"));
+  return (
+    <details class="equivalent-command" aria-label="Equivalent command">
+      <summary>Equivalent command</summary>
+      <div class="copyable">
+        {content}
+        {button}
+      </div>
+    </details>
+  );
 }

@@ -1,23 +1,38 @@
+import { useSignalEffect } from "@preact/signals";
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
 import { getJson, streamJson } from "../api";
+import { connection } from "../live";
 import { canCall } from "../session";
 
 /**
- * Fetches `path` and returns the data, an error message and a reload function to call after an action. Does not poll.
+ * Fetches `path` and returns the data, an error message and a reload function to call after an action. Does not poll,
+ * but repeats a failed request when the connection returns. `refresh` is a `reload` that returns its success.
  */
-export function useFetch<T>(path: string): [data: T | null, error: string, reload: () => Promise<void>] {
+export function useFetch<T>(
+  path: string,
+): [data: T | null, error: string, reload: () => Promise<void>, refresh: () => Promise<boolean>] {
   const [data, setData] = useState<T | null>(null);
   const [error, setError] = useState("");
-  const reload = useCallback(async () => {
+  const refresh = useCallback(async () => {
     try {
       setData(await getJson<T>(path));
       setError("");
+      return true;
     } catch (error) {
       setError(error instanceof Error ? error.message : String(error));
+      return false;
     }
   }, [path]);
+  const reload = useCallback(async () => void (await refresh()), [refresh]);
+  const hasFailed = useRef(false);
+  hasFailed.current = error !== "";
+  const latestReload = useRef(reload);
+  latestReload.current = reload;
   useEffect(() => void reload(), [reload]);
-  return [data, error, reload];
+  useSignalEffect(() => {
+    if (connection.value.state === "live" && hasFailed.current) void latestReload.current();
+  });
+  return [data, error, reload, refresh];
 }
 
 const BATCH_WINDOW_MS = 300; // ms; events within this window trigger one callback

@@ -1,6 +1,7 @@
 import { type ComponentChildren, createContext } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError } from "../api";
+import { toast } from "./toast";
 
 /** An error that a form shows next to the field with this name, or above its buttons if it has no such field. */
 export class FieldError extends Error {
@@ -59,6 +60,7 @@ export function Form({ action, danger = false, canSubmit = true, submit, onCance
       await submit();
     } catch (error) {
       const message = error instanceof Error ? error.message : String(error);
+      if (!element.current) return toast(message, true); // the user has closed the form in the meantime
       const control = findControlAtFault(element.current, error);
       setError(new FieldError(control?.dataset["field"] ?? "", message));
       control?.closest("details")?.setAttribute("open", "");

@@ -2,7 +2,7 @@ import type { ComponentChildren } from "preact";
 import { useCallback, useEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { Health } from "../health";
 import { EmptyState } from "./empty-state";
-import { summarizeError } from "./errors";
+import { ReasonSummary } from "./message";
 import { Icon } from "./icon";
 import { TONE_RANK, compareNames } from "./order";
 import { Status } from "./status";
@@ -60,7 +60,7 @@ function Row<T>({ row, columns, rowIndex }: { row: T; columns: Column<T>[]; rowI
   const reason = columns.find((column) => column.reason)?.reason?.(row);
   const explanation = reason && (
     <span class="hint" title={reason}>
-      {summarizeError(reason)}
+      <ReasonSummary reason={reason} />
     </span>
   );
   const isVirtualized = rowIndex !== undefined;

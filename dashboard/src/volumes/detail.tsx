@@ -21,7 +21,7 @@ import { VOLUMES_PATH } from "./use-volumes";
 
 interface Props {
   volume: Volume;
-  consumers: readonly Consumer[];
+  consumers: readonly Consumer[] | null;
   reload: () => Promise<void>;
 }
 
@@ -88,7 +88,7 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
         )}
         {canCall("POST /shoal/v1/volumes/backup") && <button onClick={() => setOpen("backup")}>Back up</button>}
         <ScheduleBackupsButton volumes={[volume]} />
-        {consumers.every(({ isIdle }) => isIdle) && canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
+        {consumers?.every(({ isIdle }) => isIdle) && canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
           <button class="destructive" onClick={() => void removeAll()}>
             Remove
           </button>

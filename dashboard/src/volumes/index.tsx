@@ -63,7 +63,7 @@ export default function Volumes({ segments: [name] }: PageProps) {
 }
 
 /** Returns a function that lists the cluster's services and stacks, and this node's containers, that need a volume. */
-export function useConsumers(): (volume: Volume) => Consumer[] {
+export function useConsumers(): (volume: Volume) => Consumer[] | null {
   const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath("volume"));
   const [containers, , reloadContainers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
   useEvents(["service", "volume", "container"], () => Promise.all([reloadReferences(), reloadContainers()]));
@@ -71,7 +71,7 @@ export function useConsumers(): (volume: Volume) => Consumer[] {
     () => findConsumers("volumes", references ?? [], containers ?? []),
     [references, containers],
   );
-  return ({ Name }) => consumers.get(Name) ?? [];
+  return ({ Name }) => references && (consumers.get(Name) ?? []);
 }
 
 const nodeNames = ({ Home, Nodes }: Volume): string => Home || Nodes.map(({ Name }) => Name).join(", ");
@@ -96,7 +96,7 @@ export function VolumeTable({
   consumersOf,
 }: {
   volumes: readonly Volume[];
-  consumersOf: (volume: Volume) => Consumer[];
+  consumersOf: (volume: Volume) => Consumer[] | null;
 }) {
   const rows = volumes
     .map((volume) => ({
@@ -110,7 +110,7 @@ export function VolumeTable({
         volume.Name,
         nodeNames(volume),
         volume.state.label,
-        ...volume.users.map(({ name }) => name),
+        ...(volume.users ?? []).map(({ name }) => name),
       ),
     )
     .sort((a, b) => TONE_RANK[a.state.tone] - TONE_RANK[b.state.tone] || compareNames(a.Name, b.Name));

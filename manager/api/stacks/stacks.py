@@ -21,7 +21,7 @@ from common.model import Deployment, GitOpsSource, Node, Revision, Service, Serv
 from common.model.variables import VariablesUpdate
 from common.net.tunnel_api import NodeLocation
 from common.protocol.project_files_api import VOLUME_PRIMARY_PATH
-from common.reasons import ErrorCode
+from common.reasons import ERROR_CODE_HEADER, ErrorCode
 from common.responses.plans import ComposeErrorJson, DeployErrorJson
 from common.responses.stacks import (
     GitOpsSourceJson,
@@ -365,7 +365,9 @@ class StacksApi(Endpoints):
                 {"Where": error.where, "Message": error.message} for error in rejection.errors
             ]
             rejected: DeployErrorJson = {"message": rejection.message, "Faults": errors}
-            return http.json_response(rejected, rejection.status)
+            response = http.json_response(rejected, rejection.status)
+            response.headers[ERROR_CODE_HEADER] = str(rejection.errors[0].code)
+            return response
         except UnconfirmedTags as question:
             unconfirmed: DeployErrorJson = {"message": question.message, "MovedTags": question.descriptions}
             return http.json_response(unconfirmed, question.status)

@@ -221,6 +221,8 @@ def _finding_json(finding: Finding, visible_stacks: set[str]) -> ProblemJson:
             "Commit": problem.commit,
             "RestrictingUser": problem.restricting_user,
         }
+    if finding.cause:
+        described["Cause"] = {"Kind": finding.cause.kind, "Registry": finding.cause.registry}
     return described
 
 

@@ -13,7 +13,7 @@ from common.api.parse import encode_base64_json_header
 from common.api.response_values import struct_json
 from common.auth import caller
 from common.auth.caller import DEPLOY
-from common.errors import Conflict, InvalidArgument, NotFound
+from common.errors import Conflict, InvalidArgument, NotFound, errors_of_field
 from common.ids import random_object_id
 from common.model import EPOCH, ClusterCredentials, ClusterCredentialsSpec
 from common.model.base import Spec
@@ -70,7 +70,8 @@ class RegistryCredentialsApi(Endpoints):
         """Store credentials, replacing any existing ones for the same registry."""
         body = await http.read_json(request, RegistryLoginRequest)
         spec, environment = _spec_from_request(body), _parse_env(body.env)
-        login = await self._verify_login(body, spec.name, environment)
+        with errors_of_field("Helper" if body.helper else ""):
+            login = await self._verify_login(body, spec.name, environment)
         vault, new_id = self._context.vault, random_object_id()
 
         def build(view: StoreView) -> tuple[Sequence[Change], str]:
@@ -127,14 +128,16 @@ def _spec_from_request(request: RegistryLoginRequest) -> ClusterCredentialsSpec:
             name = ""
     if not name or " " in name:
         raise InvalidArgument(
-            f"invalid registry {request.registry[:100]!r}: expected HOST[:PORT], such as registry.example.com:5000"
+            f"invalid registry {request.registry[:100]!r}: expected HOST[:PORT], such as registry.example.com:5000",
+            field="Registry",
         )
     if request.helper and (request.username or request.password):
         raise InvalidArgument("a credential helper cannot be combined with a username or password")
     if request.env and not request.helper:
         raise InvalidArgument("environment variables require a credential helper")
     variables = sorted(_parse_env(request.env))
-    helper = credential_helper.validate_credential_helper(request.helper) if request.helper else ""
+    with errors_of_field("Helper"):
+        helper = credential_helper.validate_credential_helper(request.helper) if request.helper else ""
     return ClusterCredentialsSpec(
         name=name, username=request.username, helper=helper, variables=variables, shared=request.shared
     )
@@ -143,7 +146,7 @@ def _spec_from_request(request: RegistryLoginRequest) -> ClusterCredentialsSpec:
 def _parse_env(env: Sequence[str]) -> dict[str, str]:
     pairs = [text.partition("=") for text in env]
     if any(not name or not equals or "\0" in value for name, equals, value in pairs):
-        raise InvalidArgument("invalid Env entry: expected NAME=VALUE")
+        raise InvalidArgument("invalid Env entry: expected NAME=VALUE", field="Env")
     return {name: value for name, _, value in pairs}
 
 

@@ -17,6 +17,7 @@ from common.model import Config, Node, PinnedImage, Secret, Service, ServiceSpec
 from common.model.kinds import kind_noun
 from common.model.service import ContainerSpec, Placement, TaskSpec
 from common.model.shared import Platform
+from common.reasons import ErrorCode
 from common.text.image_reference import parse_reference
 from common.text.update_failure import summarize_update_failure
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
@@ -370,7 +371,8 @@ def _check_image_exists(desired: DesiredService) -> None:
     replicated = desired.spec.mode.replicated
     runs_no_tasks = replicated is not None and replicated.replicas == 0 and desired.spec.autoscale is None
     if desired.image.error and not runs_no_tasks:
-        raise ComposeError(f"services.{desired.key}.image", desired.image.error)
+        code = ErrorCode.PULL_DENIED if desired.image.is_denied else ""
+        raise ComposeError(f"services.{desired.key}.image", desired.image.error, code=code)
 
 
 def _pin_image(spec: ServiceSpec, desired: DesiredService, existing: Service | None) -> ServiceSpec:

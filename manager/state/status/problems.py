@@ -5,22 +5,26 @@ manager/findings/verdict.py adds the problems of routes, DNS records and certifi
 
 from __future__ import annotations
 
+from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
 
+from common.errors import InvalidArgument
 from common.model import Service, Task, TaskState
 from common.model.task import UNIX_SOCKET_PORT, ClosedPorts
 from common.protocol.checkup import ERROR, WARNING
 from common.reasons import Reason
+from common.text.image_reference import parse_reference
 from common.text.listening_ports import format_ports
 from common.web.service_routes import explicit_web_routes
 from manager.state.services.health import CONVERGING, FAILING, HEALTHY, ServiceHealth
 from manager.state.services.holds import reported_ports
 from manager.state.services.policy import is_exposed
+from manager.state.status.causes import Cause, CauseKind
 from manager.state.status.recent_restarts import RecentRestarts
 from manager.state.tasks.canary import awaits_approval, is_update_paused
 from manager.state.tasks.runs import last_run_error
-from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.slots import FAILURE_STATES, should_task_run
 from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import StoreView
 
@@ -39,6 +43,7 @@ class ServiceProblem(NamedTuple):
     remedy: str = ""
     is_pending: bool = False  # the first order of a certificate is still running
     secret_id: str = ""  # the secret that holds the affected certificate
+    cause: Cause | None = None
 
 
 def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem | None:
@@ -46,7 +51,7 @@ def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem
     if health.state not in (HEALTHY, CONVERGING):
         level = ERROR if health.state == FAILING or not health.serving else WARNING
         text = f"service {name} has {health.running} of {health.desired} tasks running: {health.reason}"
-        return ServiceProblem(TASKS, level, text, _suggest_task_remedy(service, health))
+        return _with_task_remedy(ServiceProblem(TASKS, level, text), service, health)
     if health.cause == Reason.KEEPS_COMPLETING:
         level = ERROR if is_exposed(service.spec) else WARNING
         remedy = "set `restart: on-failure` if the command should run once, or keep it in the foreground"
@@ -56,7 +61,8 @@ def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem
         return ServiceProblem(PORT, WARNING, f"service {name} is {health.reason}", remedy)
     if awaits_approval(service):
         remedy = f"run `shoal service approve {name}` or `shoal service rollback {name}`"
-        return ServiceProblem(UPDATE, WARNING, f"an update of service {name} is awaiting approval", remedy)
+        text = f"an update of service {name} is awaiting approval"
+        return ServiceProblem(UPDATE, WARNING, text, remedy, cause=Cause(CauseKind.AWAITS_APPROVAL))
     if service.spec.schedule and (error := last_run_error(service)):
         return ServiceProblem(TASKS, WARNING, f"job {name}: {error}", f"`shoal service history {name}`")
     return None
@@ -68,10 +74,35 @@ def find_crash_loop_problem(
     if restarts is None or not restarts.crash_loop:
         return None
     text = f"service {service.spec.name} keeps crashing: {restarts.last_error}"
-    return ServiceProblem(TASKS, ERROR, text, _suggest_task_remedy(service, health))
+    return _with_task_remedy(ServiceProblem(TASKS, ERROR, text), service, health)
 
 
-def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
+def find_denied_pull(view: StoreView, service: Service) -> Cause | None:
+    """Return the cause if the service's latest failure is a denied pull of its current image."""
+    failed = (task for task in view.find(Task, "service", service.id) if task.status.state in FAILURE_STATES)
+    latest = max(failed, key=lambda task: task.created_at, default=None)
+    container = service.spec.task_template.container_spec
+    if latest is None or container is None or latest.spec_version != service.spec_version:
+        return None
+    if latest.status.reason != Reason.PULL_DENIED:
+        return None
+    with suppress(InvalidArgument):  # the denied image was a mounted one
+        return Cause(CauseKind.PULL_DENIED, parse_reference(container.image).domain)
+    return None
+
+
+def _with_task_remedy(problem: ServiceProblem, service: Service, health: ServiceHealth) -> ServiceProblem:
+    name = service.spec.name
+    if remedy := _suggest_remedy_outside_service(service, health):
+        return problem._replace(remedy=remedy)
+    if is_update_paused(service):
+        remedy = f"check `shoal service logs {name}`, then deploy a fix or run `shoal service rollback {name}`"
+        return problem._replace(remedy=remedy, cause=Cause(CauseKind.UPDATE_PAUSED))
+    remedy = f"check `shoal service ps {name}` and `shoal service logs {name}`"
+    return problem._replace(remedy=remedy, cause=Cause(CauseKind.TASKS_FAILING))
+
+
+def _suggest_remedy_outside_service(service: Service, health: ServiceHealth) -> str:
     name = service.spec.name
     if health.dependency_failed:
         return "fix the dependency, then deploy again"
@@ -85,9 +116,7 @@ def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
         return "bring the node back: see `shoal node ls`"
     if health.cause == Reason.NO_SUITABLE_NODE:
         return "compare the service's reservations, constraints and volumes with `shoal node ls`, or add a node"
-    if is_update_paused(service):
-        return f"check `shoal service logs {name}`, then deploy a fix or run `shoal service rollback {name}`"
-    return f"check `shoal service ps {name}` and `shoal service logs {name}`"
+    return ""
 
 
 def find_restore_error(view: StoreView, service: Service) -> str:

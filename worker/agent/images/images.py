@@ -142,7 +142,8 @@ async def _ensure_image(
         await access.run(partial(_pull, distribution, reference))
     except ShoalError as error:
         reason = explain_task_pull_error(error, reference, access.task, assignments)
-        raise NotFound(f"{missing}: {reason}", ("image", image)) from None
+        error_type = PullDenied if isinstance(error, PullDenied) else NotFound
+        raise error_type(f"{missing}: {reason}", ("image", image)) from None
 
 
 async def _try_to_pull_native_image(distribution: RegistryOperations, access: TaskRegistryAccess) -> None:

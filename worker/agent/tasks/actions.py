@@ -41,4 +41,5 @@ class TaskActionResult(msgspec.Struct, frozen=True, kw_only=True):
     action: TaskAction
     observed: ObservedContainer | None = None
     error: str = ""
+    reason: str = ""  # the `Reason` for `error`, if it has one
     listeners: Sequence[TcpSocket] = ()  # from CHECK_PORTS

@@ -19,10 +19,11 @@ from structlog.contextvars import bound_contextvars
 
 from common.aio.backoff import Backoff
 from common.aio.supervise import describe_failure
-from common.errors import ShoalError
+from common.errors import ShoalError, leaf_exceptions
 from common.model.task import UNIX_SOCKET_PORT
 from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
+from common.reasons import Reason
 from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.metrics import SessionMetrics
 from worker.agent.networks.draining import (
@@ -35,6 +36,7 @@ from worker.agent.networks.draining import (
 )
 from worker.agent.readiness.readiness import UNIX_LISTENER
 from worker.agent.tasks.actions import TaskAction, TaskActionKind, TaskActionResult
+from worker.host.registry_errors import PullDenied
 from worker.network.services.bound_ports import find_bound_listeners
 
 STARTS_PER_CPU = 4
@@ -92,9 +94,10 @@ class TaskActionExecutor:
             async with self._start_slots:
                 observed = await self._execute_timed(action)
         except Exception as error:  # noqa: BLE001 (one task's failure must not stop the daemon)
-            reason = describe_failure(error)
-            log.warning("task failed", action=action.kind, error=reason)
-            self.report(TaskActionResult(action=action, error=reason))
+            message = describe_failure(error)
+            log.warning("task failed", action=action.kind, error=message)
+            is_denied = any(isinstance(leaf, PullDenied) for leaf in leaf_exceptions(error))
+            self.report(TaskActionResult(action=action, error=message, reason=Reason.PULL_DENIED if is_denied else ""))
         else:
             self.report(TaskActionResult(action=action, observed=observed))
 

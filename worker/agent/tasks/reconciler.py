@@ -152,6 +152,8 @@ class TaskReconciler:
             result.error if prepare else f"{activity} failed: {result.error.removeprefix(f'{CREATE_ERROR_PREFIX}: ')}"
         )
         status = build_task_status(tracked, state, result.action.kind.value, now, text)
+        if result.reason:
+            status = status.with_reason(result.reason)
         reason = StopReason.REJECTED if prepare else StopReason.START_FAILED
         self._set_status(result.action.task_id, tracked, with_stop_reason(status, reason))
 

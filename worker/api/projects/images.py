@@ -185,9 +185,7 @@ class _ImageResolver:
             pin = await self._add_platforms(request.image, request.given, lookup)
         else:
             pin = await self._resolve_image(request, lookup)
-        if error := await self._find_missing_mounted_image(request, lookup):
-            return PinnedImage(error=error)
-        return pin
+        return await self._find_missing_mounted_image(request, lookup) or pin
 
     async def fetch_volumes(self, image: _Image) -> list[str]:
         """Return the image's VOLUME paths from its registry. Raises ShoalError, TimeoutError."""
@@ -208,14 +206,13 @@ class _ImageResolver:
             return await self._refresh_pin(request, deployed, lookup) if _needs_pin(request) else None
 
         if not _needs_pin(request):
-            error = await self._explain_if_missing(image, _pull_policy(request.service), lookup)
-            return PinnedImage(error=error) if error else None
+            return await self._explain_if_missing(image, _pull_policy(request.service), lookup)
         try:
             return await self._pin(image)
         except ShoalError as error:
             if await lookup.may_any_node_have(image.name):
                 return None
-            return PinnedImage(error=_describe_missing_image(image, error))
+            return _describe_missing_image(image, error)
 
     async def _refresh_pin(
         self, request: _ServiceRequest, deployed: DeployedImage, lookup: ClusterImageLookup
@@ -269,8 +266,10 @@ class _ImageResolver:
             return await self._pin(built)
         return pin
 
-    async def _find_missing_mounted_image(self, request: _ServiceRequest, lookup: ClusterImageLookup) -> str:
-        """Return the error for a newly mounted tag that exists nowhere, or "". A plan may precede the push to the cluster's registry."""
+    async def _find_missing_mounted_image(
+        self, request: _ServiceRequest, lookup: ClusterImageLookup
+    ) -> PinnedImage | None:
+        """Return the error for a newly mounted tag that exists nowhere. A plan may precede the push to the cluster's registry."""
         for name in mounted_image_names(request.service):
             with suppress(InvalidArgument):  # the managers report invalid references
                 image = self.parse_image(name)
@@ -279,24 +278,24 @@ class _ImageResolver:
                 deployed = await lookup.find_deployed_image(request.key)
                 if deployed is not None and name in deployed.mounted_images:
                     continue
-                if error := await self._explain_if_missing(image, _pull_policy(request.service), lookup):
-                    return f"mounted {error}"
-        return ""
+                if missing := await self._explain_if_missing(image, _pull_policy(request.service), lookup):
+                    return PinnedImage(error=f"mounted {missing.error}", is_denied=missing.is_denied)
+        return None
 
-    async def _explain_if_missing(self, image: _Image, policy: str, lookup: ClusterImageLookup) -> str:
-        """Return why no task could get the image, or "" if one could."""
+    async def _explain_if_missing(self, image: _Image, policy: str, lookup: ClusterImageLookup) -> PinnedImage | None:
+        """Return why no task could get the image, or None if one could."""
         if await lookup.may_any_node_have(image.name):
-            return ""
+            return None
         if policy == "never":
-            return (
-                f"image {image.name} is not on any node, and its pull policy is never: correct the name, "
+            return PinnedImage(
+                error=f"image {image.name} is not on any node, and its pull policy is never: correct the name, "
                 "load the image on a node, or allow pulls"
             )
         try:
             await self._query(self._distribution.resolve_digest, image)
         except ShoalError as error:
             return _describe_missing_image(image, error)
-        return ""
+        return None
 
     async def _pin(self, image: _Image) -> PinnedImage:
         return _convert_pin(await self._query(self._distribution.describe, image))
@@ -331,7 +330,7 @@ def _needs_pin(request: _ServiceRequest) -> bool:
     return not (request.image.reference.digest or _prefers_local_image(request.service))
 
 
-def _describe_missing_image(image: _Image, error: ShoalError) -> str:
+def _describe_missing_image(image: _Image, error: ShoalError) -> PinnedImage:
     reason = explain_pull_error(error, image.reference)
     if isinstance(error, PullDenied) and is_caller_confined():
         login = f"`shoal registry login --shared {image.reference.domain}`"
@@ -344,7 +343,8 @@ def _describe_missing_image(image: _Image, error: ShoalError) -> str:
         advice = "check the name, and try again when the registry responds"
     else:
         advice = "use another image"
-    return f"image {image.name} is not on any node and cannot be pulled ({reason}): {advice}"
+    message = f"image {image.name} is not on any node and cannot be pulled ({reason}): {advice}"
+    return PinnedImage(error=message, is_denied=isinstance(error, PullDenied))
 
 
 def describe_bypassed_builds(deployment: Deployment, lookup: ClusterImageLookup) -> Iterator[str]:
