@@ -73,6 +73,7 @@ from worker.api.domain.gate import DomainGate
 from worker.api.domain.listener import DomainListener
 from worker.api.domain.peer_route import visitor_tunnel_route
 from worker.api.domain.relay import DomainRelay
+from worker.api.domain.webhooks import WebhookReceiver
 from worker.api.gitops import git_project
 from worker.api.gitops.sandbox_socket import SandboxSocket
 from worker.api.images import image_presence, images, registries, registry_admin
@@ -189,7 +190,9 @@ class WorkerDaemon:
         self._services = ServiceNetworkProgrammer(networks, membership.data_path_address)
         web_log = Path(settings.web_log) if settings.web_log else None
         access_log = AccessLog(settings.state / "web.pipe", settings.root / ERROR_LOG_NAME, web_log)
-        self._domain_gate = DomainGate(lambda: UnauthenticatedEndpoints(self._users).dispatch)
+        self._domain_gate = DomainGate(
+            lambda: UnauthenticatedEndpoints(self._users).dispatch, WebhookReceiver(manager).receive
+        )
         self._domain_listener = DomainListener(membership, manager, self._domain_gate)
         self._domain_relay = DomainRelay(self._domain_listener, PeerClient(membership, max_connections=0))
         self._proxy = WebProxy(

@@ -12,12 +12,13 @@ import http.client
 import json
 import socket
 import ssl
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from examples.lab.host import Host
 from examples.lab.layout import OUTSIDE
 from tests.harness import api
 from tests.harness.daemon import Daemon
@@ -132,12 +133,19 @@ def dashboard_domain(shoald: Daemon, folder: Path, hostname: str = HOSTNAME) -> 
 
 
 @contextmanager
-def lab_dashboard_domain(lab: ClusterLab, folder: Path, hostname: str = HOSTNAME) -> Iterator[DomainClient]:
-    """Serve the domain in a lab until the lab ends. The client connects from the lab's bridge to the last host."""
+def lab_dashboard_domain(
+    lab: ClusterLab, folder: Path, hostname: str = HOSTNAME, entries: Sequence[Host] = ()
+) -> Iterator[DomainClient]:
+    """Serve the domain in a lab until the lab ends. The client connects from the lab's bridge to the last host.
+
+    The lab's DNS server resolves the domain to that host too, or to the `entries`.
+    """
     netns = Path(f"/proc/{lab.rack.require_init().pid}/ns/net")
     entry = lab.hosts[-1].ip
     with pebble(folder, prefix=("nsenter", f"--net={netns}", "--"), address=OUTSIDE, dns=53) as ca:
         ca.configure_dns("set-default-ipv4", ip=entry)
+        if entries:
+            ca.configure_dns("add-a", host=f"{hostname}.", addresses=[host.ip for host in entries])
         for host in lab.hosts:
             (host.root / "etc/resolv.conf").write_text(f"nameserver {OUTSIDE}\noptions timeout:1 attempts:1\n")
         client = DomainClient(netns, entry, ca.fetch_issuing_root(), hostname)

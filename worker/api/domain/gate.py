@@ -21,8 +21,9 @@ HSTS = "max-age=31536000"  # without includeSubDomains, because those belong to 
 class DomainGate:
     """Checks the domain's requests, and passes all others on. `create_public_endpoints` is called for the first visitor."""
 
-    def __init__(self, create_public_endpoints: Callable[[], Middleware]) -> None:
+    def __init__(self, create_public_endpoints: Callable[[], Middleware], receive_webhook: http.Handler) -> None:
         self._create_public_endpoints = create_public_endpoints
+        self._receive_webhook = receive_webhook
         self._config = DomainListenerConfig()
         self._allowed: Networks = ()
         self._trusted: Networks = ()
@@ -58,7 +59,7 @@ class DomainGate:
         if _is_service_worker_script(request):
             raise NotFound("the dashboard has no service worker")
         if request.rel_url.raw_path.startswith(dashboard.WEBHOOK_PATH_PREFIX):
-            return await handler(request)
+            return await self._receive_webhook(request)
         if not self._is_allowed(address):
             raise _not_allowed_error(address)
 

@@ -10,6 +10,7 @@ import asyncio
 import hmac
 import secrets
 from collections.abc import Mapping
+from functools import partial
 
 from aiohttp import web
 
@@ -29,8 +30,14 @@ class WebhookReceiver:
     def __init__(self, manager: LocalManagerClient) -> None:
         self._manager = manager
 
-    async def receive(self, request: web.Request) -> web.Response:
-        """Handle POST /hooks/STACK. Raises Unauthorized, TooLarge, InvalidArgument and Unavailable."""
+    async def receive(self, request: web.Request) -> web.StreamResponse:
+        """Handle POST /hooks/STACK, and close the connection after any response, including an error."""
+        respond = partial(http.error_middleware, handler=self._check_and_record)
+        return await unauthenticated.close_if_unauthenticated(request, respond)
+
+    async def _check_and_record(self, request: web.Request) -> web.Response:
+        if request.method != "POST":
+            raise web.HTTPMethodNotAllowed(request.method, ["POST"])
         stack = request.path.removeprefix(WEBHOOK_PATH_PREFIX)[:MAX_NAME_LENGTH]
         secret = await self._call_manager("GET", WEBHOOK_SECRET_PATH, stack)
         secret = secret or secrets.token_bytes()  # a stack without a webhook fails in the same way as a wrong secret
