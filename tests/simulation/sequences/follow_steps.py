@@ -110,9 +110,11 @@ class FollowSteps:
 
     def _change_setting(self, client: str, key: str, value: str) -> None:
         before = self._target.get(self._path)["Follow"]
+        update = {"Settings": {"URL": before["URL"], key: value}, "Expected": before}
         if client == "page":
-            update = {"Settings": {"URL": before["URL"], key: value}, "Expected": before}
             self._target.post(f"{self._path}/follow/settings", update)
+        elif client == "connect":  # the page's form for a new stack, filled in again
+            self._target.post(f"{self._path}/follow/connect", update | self._target.get(f"{self._path}/strict"))
         else:
             result = self._user.shoal("stack", "follow", f"--{key.lower()}", value, before["URL"])
             require(result.code == 0, "follow-is-accepted", result.output)

@@ -125,6 +125,7 @@ SEQUENCES = {
     "abandoned release": f"up; edit replicas 3; {FAILED_MIGRATION}; edit fault none; {NEXT}; up",
     "scale after a stop": "up; stop all; scale 2",
     "followed stack": f"edit uploads path; up; push; {NEXT}; push; edit fault web-crash; push; rollback; down; heal",
+    "connecting a followed stack again": "rotate-token connect; change-branch connect next",
     "edits of a followed stack": "rotate-token page; change-branch cli next; rotate-token cli; change-branch page main",
     "webhook": "webhook; rotate-token cli; webhook",
     "canceled build": "cancel-build 1",
