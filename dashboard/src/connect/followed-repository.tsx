@@ -15,7 +15,7 @@ function credentialsAction({ URL, Secret }: FollowSettings): string {
 
 function describeRole({ Description, RestrictingUser: user }: CommitRole): string {
   if (!user) return Description;
-  return `Commits have the deploy role until an admin approves the changes of ${user}.`;
+  return `Commits have the deploy role until an admin approves the changes of user ${user}.`;
 }
 
 /** Shows the repository that a stack follows, if any, with the actions that edit its settings. */

@@ -22,7 +22,7 @@ interface BuildList {
   SyncsServed: number;
 }
 
-/** The result of a poll. `isNew` is false if the latest build had finished before it. */
+/** The result of a poll. `isNew` is false if the latest build was deployed before it. */
 export interface Poll {
   build: Build | undefined;
   isNew: boolean;
@@ -68,7 +68,8 @@ export async function requestPoll(stack: string, action: string): Promise<() => 
     const { Builds, PollError } = await waitForBuilds(stack, ({ SyncsServed }) => SyncsServed >= Request);
     if (PollError) throw new Error(`Cannot read the repository of ${stack}: ${PollError}`);
     const build = Builds.at(-1);
-    return { build, isNew: build?.Number !== before?.Number || isUnfinished(before) };
+    const wasDeployed = build?.Number === before?.Number && before?.Status === "deployed" && !isUnfinished(before);
+    return { build, isNew: !wasDeployed };
   };
 }
 

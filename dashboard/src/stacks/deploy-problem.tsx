@@ -31,7 +31,7 @@ export function explainDeployProblem({
 
 function adviseOnFailedBuild({ RestrictingUser: user }: DeployProblem): string {
   if (!user) return "The services are unchanged. Push a fix, or retry.";
-  return `It has only the deploy role, because ${user} has changed the stack. If it needs more, an admin has to approve those changes. Otherwise, push a fix, or retry.`;
+  return `It has only the deploy role, because user ${user} has changed the stack. If it needs more, an admin has to approve those changes. Otherwise, push a fix, or retry.`;
 }
 
 /** Shows a followed stack's problem in plain words, with the buttons that help. The daemon's text is folded. */

@@ -65,7 +65,7 @@ function Section({
   unchanged: ComponentChildren[];
 }) {
   return (
-    <section aria-label={title}>
+    <section class="stacks-review" aria-label={title}>
       <h3>{title}</h3>
       {changed.length ? (
         <ul aria-label={`Changed ${title.toLowerCase()}`}>{changed}</ul>
@@ -144,9 +144,9 @@ export function ReviewedChanges({ review }: { review: Review }) {
   return (
     <>
       <p>
-        Commits have had only the deploy role since {review.User} changed this stack. If you approve, they get the admin
-        role with the settings below, and the latest commit is retried if it has failed. Check above all the values that
-        choose a path on a node.
+        Commits have had only the deploy role since user {review.User} changed this stack. Approving gives them the
+        admin role with the settings below, and deploys the latest commit if it has failed or lacks these values. Check
+        above all the values that choose a path on a node.
       </p>
       {!review.IsComplete && (
         <Notice tone="warn">
