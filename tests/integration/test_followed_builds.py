@@ -1,5 +1,7 @@
 """Tests that a cluster builds the commits on a Git server. tests/projects/test_followed_stacks.py has the longer cases."""
 
+import os
+
 import pytest
 
 from examples.lab.layout import LabError
@@ -7,6 +9,7 @@ from tests.harness.arm_host import pretend_arm64
 from tests.harness.followed_site import FollowedSite
 from tests.harness.git_server import git_server
 from tests.harness.lab import lab
+from tests.harness.machine import run
 
 PASSWORD = "hush-hush-hush"
 
@@ -46,6 +49,32 @@ def test_commit_is_built_as_its_user_and_deployed_once_despite_a_power_cut_of_th
             site.sync()
         assert len(site.get()["Revisions"]) == 1
         assert site.page() == f"one {PASSWORD}"
+
+
+def test_build_is_canceled_through_another_manager() -> None:
+    seconds = f"86400.{os.getpid()}"  # identifies the build's process on this machine
+
+    def is_building() -> bool:
+        return bool(run("pgrep", "-f", f"^sleep {seconds}$", check=False))
+
+    with lab(managers=2, workers=0) as hosts, git_server(hosts) as server:
+        site = FollowedSite(hosts, server, "shop", 8080)
+        site.push("one")
+        site.follow("--every", "1s")
+        site.until_served("one")
+        with pytest.raises(LabError, match="already deployed as revision 1"):
+            site.host.shoal("stack", "cancel", "shop")
+
+        site.push("two", f"sleep {seconds}; true")
+        site.until(is_building, "the build runs")
+        assert "Canceled build 2" in site.host.shoal("stack", "cancel", "shop")
+        site.until(lambda: not is_building(), "the build's process has stopped")
+        assert "stopped by root@" in site.host.shoal("stack", "builds", "--no-trunc", "shop")
+        assert site.page() == "one"
+
+        site.push("three")
+        site.until_served("three")
+        assert [build["Status"] for build in site.builds()] == ["deployed", "canceled", "deployed"]
 
 
 def test_commit_keeps_the_base_of_a_service_with_data_until_it_sets_pull() -> None:
