@@ -216,6 +216,7 @@ def generate_fixed_responses():
     manager = {"ID": "node0000", "Name": "host-1", "Host": "tcp://10.0.0.1:2376", "State": "listening", "Reason": ""}
     return {
         "/shoal/v1/cluster/api": {"IsEnabled": True, "Port": 2376, "Managers": [manager]},
+        "/shoal/v1/cluster/dashboard": {"IsEnabled": False, "Hostname": "", "URL": ""},
         "/shoal/v1/volumes/targets": [target],
         "/shoal/v1/cluster/users": [{"ID": "user0", "CreatedAt": "2026-01-12T09:14:07Z", "Spec": user}],
     }

@@ -7,6 +7,7 @@ import { Notice } from "../ui/notice";
 import { PageHeader } from "../ui/page-header";
 import { AddUserDialog } from "./add";
 import { ConnectDialog } from "./connect";
+import { DashboardDomainSection } from "./domain/section";
 import { EditUserDialog } from "./edit";
 import { type UserAction, UserList } from "./list";
 import { RemoteAccessSection } from "./remote-access";
@@ -51,6 +52,7 @@ function UserManagement() {
       {error && <Notice tone="bad">Failed to load users: {error}</Notice>}
       {!error && !users && <Loading />}
       {users && <UserList users={users} onAction={(action, user) => setSelected({ action, user })} />}
+      <DashboardDomainSection />
       <RemoteAccessSection />
       {isAdding && <AddUserDialog onCreated={showToken} onClose={() => setIsAdding(false)} />}
       {selected?.action === "connect" && <ConnectDialog user={selected.user.Spec} onClose={closeDialog} />}
