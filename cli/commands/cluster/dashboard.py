@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING
 
 import click
@@ -112,9 +111,9 @@ def _wait_and_report(client: DaemonClient) -> None:
     """Wait for the outcome of the first order. A failure is only a warning, because the managers keep trying."""
     if _is_pending(client):
         echo("Waiting for the certificate, which needs DNS to point at the cluster", err=True)
-    deadline = time.monotonic() + _CERTIFICATE_TIMEOUT
-    while _is_pending(client) and time.monotonic() < deadline:
-        time.sleep(_POLL_INTERVAL)
+    deadline = client.clock.monotonic() + _CERTIFICATE_TIMEOUT
+    while _is_pending(client) and client.clock.monotonic() < deadline:
+        client.clock.sleep(_POLL_INTERVAL)
 
     domain = _fetch_domain(client, checks_dns=True)
     _report_problems(domain)

@@ -19,6 +19,7 @@ from manager.context import Context
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.stacks.volumes.volume_restore import begin_restore
+from manager.web_dns import HostnameChecker
 from tests.simulation.sequences.builder import SimulatedBuilder
 from tests.simulation.sequences.data_project import DATA_STACK
 from tests.simulation.sequences.docker import SimulatedDocker
@@ -58,6 +59,11 @@ class _SimulatedStore:
 
     def is_leader(self) -> bool:
         return True
+
+
+class _OfflineHostnameChecker(HostnameChecker):
+    async def refresh(self, view, hosts) -> None:
+        """Resolve no names, because the simulated nodes have no network."""
 
 
 class _SingleThreadLoop(asyncio.SelectorEventLoop):
@@ -104,7 +110,9 @@ class SimulatedDaemon:
     async def _start(self) -> None:
         store = _SimulatedStore(self._world)
         group = StandaloneConsensusGroup(NODES[0])
-        context = Context(store, Dispatcher(store), VAULT, group, NODES[0], ["10.0.0.0/8"])
+        context = Context(
+            store, Dispatcher(store), VAULT, group, NODES[0], ["10.0.0.0/8"], hostname_checker=_OfflineHostnameChecker()
+        )
         self.builder = SimulatedBuilder(context)
         own = [
             web.get("/info", self._describe_node),

@@ -2,6 +2,7 @@
 
 from random import Random
 
+from tests.simulation.sequences.domain_steps import CLAIMS, HOSTNAMES
 from tests.simulation.sequences.generate_names import generate_name_steps
 from tests.simulation.sequences.generate_previews import PreviewGenerator
 
@@ -125,6 +126,8 @@ def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[s
         return generate_sidecar_steps(seed, length)
     if is_virtual and seed % 43 in (22, 23):
         return generate_name_steps(seed, length)
+    if is_virtual and seed % 47 == 24:
+        return generate_domain_steps(seed, length)
     return _Generator(seed, is_virtual).generate(length)
 
 
@@ -189,6 +192,21 @@ def generate_sidecar_steps(seed: int, length: int) -> list[str]:
             f"sidecar-crash {member}": 1,
             f"drain {node}": 3,
             f"{random.choice(('reboot', 'shutdown', 'partition'))} {node} {random.choice((5, 25, 120))}": 4,
+        }
+        steps += random.choices([*weights], [*weights.values()])
+    return steps
+
+
+def generate_domain_steps(seed: int, length: int) -> list[str]:
+    """Return steps of domain_steps.py."""
+    random = Random(seed)
+    steps: list[str] = []
+    while len(steps) < length:
+        weights = {
+            f"domain-claim {random.choice([*CLAIMS])}": 5,
+            f"domain-enable {random.choice(HOSTNAMES)}": 3,
+            "domain-disable": 1.5,
+            f"domain-rollback {random.choice(('stack', 'service'))}": 3,
         }
         steps += random.choices([*weights], [*weights.values()])
     return steps

@@ -12,6 +12,7 @@ from tests.simulation.sequences.checkout_steps import CheckoutSteps
 from tests.simulation.sequences.data_project import DATA_STACK
 from tests.simulation.sequences.data_steps import DataSteps
 from tests.simulation.sequences.direct_steps import DirectSteps
+from tests.simulation.sequences.domain_steps import DOMAIN_STACK, DomainSteps
 from tests.simulation.sequences.editor_steps import EditorSteps
 from tests.simulation.sequences.follow_steps import FollowSteps
 from tests.simulation.sequences.import_steps import ImportSteps
@@ -65,11 +66,13 @@ class SequenceRunner:
         self._sidecars = None
         self._previews = None
         self._names = None
+        self._domain = None
         if isinstance(target, VirtualCluster):
             self._data_steps = DataSteps(target, directory / DATA_STACK, log)
             self._job_steps = JobSteps(target, directory / JOB_STACK, log)
             self._sidecars = SidecarSteps(target, directory / SIDECAR_STACK, log)
             self._names = NameSteps(target, directory / "names", log)
+            self._domain = DomainSteps(target, directory / DOMAIN_STACK, log)
             self._previews = PreviewSteps(target, self._users[0], log)
 
     def run_step(self, step: str) -> None:
@@ -87,6 +90,7 @@ class SequenceRunner:
                 self._sidecars,
                 self._previews,
                 self._names,
+                self._domain,
                 *groups,
             )
             if hasattr(owner, method)
@@ -104,6 +108,8 @@ class SequenceRunner:
             self._previews.check_after_any_step()
         if self._sidecars:
             self._sidecars.check_after_any_step()
+        if self._domain:
+            self._domain.check_after_any_step()
         outages = self._target.take_outages()
         if outages and name not in ("crash", "docker-stop", "reboot", "partition"):
             for user in serving:

@@ -1,0 +1,37 @@
+"""Runs sequences with the dashboard's domain, and injected bugs that their invariants must catch."""
+
+import pytest
+
+from tests.simulation.sequences.generate import generate_domain_steps
+from tests.simulation.sequences.runner import run_steps
+from tests.simulation.sequences.target import Violation
+
+ENABLE = "domain-enable shoal.example.com"
+BUGS = {
+    "manager.validation.web.check_dashboard_hostname_unclaimed": (
+        f"domain-claim redirect; domain-claim none; {ENABLE}; domain-rollback stack",
+        "domain-is-exclusive",
+    ),
+    "manager.validation.admission.check_dashboard_ports_unclaimed": (
+        f"{ENABLE}; domain-claim host",
+        "domain-is-exclusive",
+    ),
+    "manager.api.web.dashboard_domain.check_domain_available": (
+        f"domain-claim ingress; {ENABLE}",
+        "only-free-domain-is-enabled",
+    ),
+}
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_seeded_sequence_violates_no_invariant(seed: int) -> None:
+    run_steps(generate_domain_steps(seed, 25), log=print)
+
+
+@pytest.mark.parametrize("check", BUGS)
+def test_missing_check_is_found(check: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    steps, invariant = BUGS[check]
+    run_steps(steps.split("; "), log=print)
+    monkeypatch.setattr(check, lambda *_: None)
+    with pytest.raises(Violation, match=invariant):
+        run_steps(steps.split("; "))
