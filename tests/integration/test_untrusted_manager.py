@@ -6,15 +6,19 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import timedelta
+from pathlib import Path
 
 from common.identity.csr import generate_key_and_csr
 from common.identity.tls import PeerIdentity
 from common.identity.token import JoinToken, make_join_token
 from examples.lab.host import REPO, Host
+from examples.lab.layout import OUTSIDE
 from manager.auth.ca.certificates import sign_csr
 from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.harness.manual import Reader
+from tests.harness.pebble import Pebble, pebble
 from tests.harness.root_certificates import CertificatePair, make_root_ca
+from tests.harness.wait import until
 
 SET_UP = """\
 shoal cluster api enable
@@ -24,6 +28,7 @@ shoal context import alice alice.dockercontext
 shoal context use alice
 """
 CONNECT_WITH_OLD_CA = "curl --silent --insecure --output /dev/null --cert old-node.pem https://{}:2377/"
+DOMAIN = "shoal.example.com"
 ROTATE_KEY = "shoal swarm rotate-key"
 TOKEN_COMMANDS = (
     "user create ci --role deploy --stack shop --token",
@@ -103,17 +108,38 @@ def form_managers(hosts: ClusterLab, reader: Reader, root: CertificatePair) -> N
     hosts.cluster.until_ready(3)
 
 
-def test_removed_manager_never_gets_back_in() -> None:
+@contextmanager
+def acme_server(hosts: ClusterLab, directory: Path) -> Iterator[Pebble]:
+    """Run Pebble and its DNS server on the lab's bridge. Every name resolves to the first manager."""
+    bridge = ("nsenter", f"--net=/proc/{hosts.rack.require_init().pid}/ns/net", "--")
+    with pebble(directory, prefix=bridge, address=OUTSIDE, dns=53) as server:
+        server.configure_dns("set-default-ipv4", ip=hosts.managers[0].ip)
+        for host in hosts.hosts:
+            (host.root / "etc/resolv.conf").write_text(f"nameserver {OUTSIDE}\noptions timeout:1 attempts:1\n")
+        yield server
+
+
+def read_domain_key(reader: Reader, manager: Host) -> str:
+    command = f"openssl s_client -connect {manager.ip}:443 -servername {DOMAIN} </dev/null 2>/dev/null"
+    script = f"{command} | openssl x509 -noout -pubkey 2>/dev/null || true"
+    return until(lambda: reader.run(script).strip(), "the domain is served")
+
+
+def test_removed_manager_never_gets_back_in(tmp_path: Path) -> None:
     """The test omits the first step, so the former manager stays on the network.
 
     Only that step stops the old CA's key before the rotation. The key must be useless by the time that there is a new cluster key.
     """
-    with lab(managers=3, workers=1, form=False) as hosts:
+    with lab(managers=3, workers=1, form=False) as hosts, acme_server(hosts, tmp_path) as ca:
         reader = Reader(hosts, "docs/reference/security.md")
         root = make_root_ca()
         form_managers(hosts, reader, root)
         manager, second, untrusted = hosts.managers
         reader.run(SET_UP)
+        reader.write_file("acme.pem", ca.roots)
+        reader.run(f"shoal web update --acme {ca.directory} --acme-roots acme.pem")
+        reader.run(f"shoal cluster dashboard enable {DOMAIN}")
+        former_domain_key = read_domain_key(reader, manager)
         reader.write_file("old-node.pem", issue_node_certificate(manager, root))
         connections = [CONNECT_WITH_OLD_CA.format(host.ip) for host in (manager, second)]
         reader.run("\n".join(connections))
@@ -142,6 +168,8 @@ def test_removed_manager_never_gets_back_in() -> None:
             expect_rejections = "".join(f"if {connection}; then exit 1; fi\n" for connection in connections)
             output = reader.run_block("shoal swarm ca --rotate >", {ROTATE_KEY: expect_rejections + ROTATE_KEY})
             assert "rescue (you) needs the new root certificate" in output
+            assert f"The dashboard is at https://{DOMAIN}" in reader.run_block("shoal cluster dashboard replace-key")
+            assert read_domain_key(reader, manager) != former_domain_key
             reader.run_block("shoal user renew ci")
 
         assert reader.run("shoal node ls --format '{{.Hostname}} {{.Status}}'").split() == [

@@ -22,6 +22,7 @@ INTERNAL_ERROR = re.compile(r"internal error|Traceback \(most recent call last\)
 # A command is skipped while the cluster has no such object.
 READ_ONLY_COMMANDS = (
     "cluster backup-schedule show",
+    "cluster dashboard status",
     "compose config --stored",
     "compose events --since 1h --until 0s",
     "compose images",

@@ -4,7 +4,8 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from common.model import Cluster, Node, Secret, SecretSpec
+from common.model import Cluster, Node, Secret, SecretSpec, WebCertificate, WebCertificateSpec
+from common.model.dashboard_domain import DashboardDomain
 from common.protocol.cluster_backup import ClusterBackupContent, unpack_backup
 from manager.auth.ca.authority import unseal_root_key
 from manager.recovery.backup.restoring import REVISION_GAP, build_restored_state, capture_backup
@@ -52,6 +53,18 @@ async def test_restore_demotes_former_managers_and_keeps_other_state() -> None:
         True,
     )
     assert (worker_node.spec.role, worker_node.description.from_backup) == ("worker", True)
+
+
+async def test_restore_keeps_the_domain_of_the_dashboard_and_its_certificate() -> None:
+    domain = DashboardDomain(hostname="shoal.example.com", allow=["203.0.113.0/24"], id="d")
+    async with manager() as server:
+        await server.put(replace(server.cluster, dashboard_domain=domain))
+        await server.put(WebCertificate(id="c", spec=WebCertificateSpec(name="c"), dashboard_domain_id=domain.id))
+        content = unpack_backup((await capture_backup(server.store, server.context.vault)).data)
+    restored = build_restored_state(content, "new", ADDRESS)
+    assert restored.cluster.dashboard_domain == domain
+    _, entries, _, _ = decode_snapshot(restored.state)
+    assert [each.dashboard_domain_id for each, _ in entries if isinstance(each, WebCertificate)] == [domain.id]
 
 
 def test_restoring_standalone_node_creates_joinable_cluster() -> None:
