@@ -68,8 +68,7 @@ class FailedSignInLimit:
 
         Install this outside the middleware that turns errors into responses.
         """
-        visit = find_domain_visit(request)
-        if visit is None:
+        if find_domain_visit(request) is None:
             return await handler(request)
 
         caller.set_caller(caller.DAEMON)  # the previous request on this connection may have been a user's
@@ -78,11 +77,12 @@ class FailedSignInLimit:
             return response
 
         now = asyncio.get_running_loop().time()
-        if self.admit_failure(source_of_address(visit.address), now):
+        address = http.client_address(request)  # only now, because the handler resolves trusted proxies
+        if self.admit_failure(source_of_address(address), now):
             return response
 
         request[SKIP_AUDIT_KEY] = True
-        self._warn_once(visit.address)
+        self._warn_once(address)
         if response.status == Unauthorized.status and _has_credential(request):
             return _too_many_failures(math.ceil(self._window_end - now))
         return response
