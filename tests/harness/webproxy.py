@@ -55,6 +55,8 @@ class LoopbackNetwork:
     def describe_port_publisher(self, protocol: str, port: int) -> str:
         return ""
 
+    def set_serves_dashboard(self, serves_dashboard: bool) -> None: ...
+
     async def wait_programmed(self) -> None: ...
 
 

@@ -92,6 +92,9 @@ class ProxyNetwork(Protocol):
     def describe_port_publisher(self, protocol: str, port: int) -> str:
         """Return the publisher of a port, such as "container web", or "" if there is none."""
 
+    def set_serves_dashboard(self, serves_dashboard: bool) -> None:
+        """Block internal networks from the proxy's ports while it serves the dashboard's domain, as for routes."""
+
 
 class WebProxy:
     """Runs this node's reverse proxy. Call `start_up`, then `run`.
@@ -272,6 +275,7 @@ class WebProxy:
     async def _reconcile(self, desired: DesiredProxyState) -> None:
         self._reconcile_delay = _RETRY_DELAY
         await self.health.save_port()
+        self._network.set_serves_dashboard(bool(desired.dashboard_hostname))
         if not desired.has_hostnames and not self.health.port:
             if desired.inputs is not None or not self.processes.pid:
                 await self.counters.collect()

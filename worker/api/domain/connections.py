@@ -6,9 +6,9 @@ import asyncio
 import resource
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from ipaddress import ip_network
 
 from common.limits import current_limits
+from worker.api.domain.failed_sign_ins import source_of_address
 
 _MAX_CONNECTIONS = 1024
 _FILES_PER_CONNECTION = 16  # a connection needs up to five; the rest is left for the daemon's other work
@@ -33,7 +33,7 @@ class VisitorConnections:
     @asynccontextmanager
     async def hold(self, address: str) -> AsyncIterator[None]:
         """Count a connection during the block. Raises ConnectionError if there is no room, or to interrupt the block."""
-        visitor = str(ip_network((address, 64), strict=False)) if ":" in address else address
+        visitor = source_of_address(address)
         if self._count >= self._limit:
             self._make_room_for(visitor)
 

@@ -59,6 +59,8 @@ class ClusterNetworkManager:
     def __post_init__(self) -> None:
         self._endpoints: Sequence[ServiceEndpoint] | None = None
         self._ports_by_service: dict[str, list[PortConfig]] = {}
+        self._service_listening_ports: set[int] = set()
+        self._serves_dashboard = False
         self.mesh: IngressMesh | None = None  # None until ports have been published once
         self._networks_changed = asyncio.Condition()
 
@@ -147,13 +149,22 @@ class ClusterNetworkManager:
         taken = set(self.ingress.conflicting_ports)
         relays = {number: port for number, port in plan.relays.items() if f"{number}/tcp" not in taken}
         web = set(self.proxy_sockets.config.ports) if any(endpoint.web for endpoint in endpoints) else set()
-        self.firewall.set_listening_ports(relays.keys() | plan.health.keys() | web)
+        self._service_listening_ports = relays.keys() | plan.health.keys() | web
+        self._sync_listening_ports()
         if mesh != self.mesh:
             self.mesh = mesh
             self.on_mesh_changed()
         await self.relays.set_ports(relays, mesh.host_addresses)
         await self.health_ports.set_ports(plan.health)
         await self._tear_down_idle_ingress()
+
+    def set_serves_dashboard(self, serves_dashboard: bool) -> None:
+        self._serves_dashboard = serves_dashboard
+        self._sync_listening_ports()
+
+    def _sync_listening_ports(self) -> None:
+        dashboard_ports = self.proxy_sockets.config.ports if self._serves_dashboard else ()
+        self.firewall.set_listening_ports({*self._service_listening_ports, *dashboard_ports})
 
     def _take_ports_from_proxy(self, plan: PublishedPorts) -> None:
         """Free a port that replaces the last route. The proxy is updated after the network, too late for the port's reservation."""

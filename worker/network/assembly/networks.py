@@ -494,6 +494,9 @@ class LocalNetworkManager:
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
         await self._cluster.set_endpoints(endpoints)
 
+    def set_serves_dashboard(self, serves_dashboard: bool) -> None:
+        self._cluster.set_serves_dashboard(serves_dashboard)
+
     async def repair_drift(self) -> None:
         """Keep repairing what other programs change in the kernel, until canceled."""
         watch_for_flush = partial(self.doctor.watch_for_flush, self._settings.nft_table)
