@@ -13,7 +13,7 @@ import json
 import socket
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -113,6 +113,29 @@ class DomainClient:
         with self.stream(method, path, body, **options) as response:
             return DomainResponse(response.status, response.headers, response.read())
 
+    @contextmanager
+    def websocket(self, path: str, token: str) -> Iterator[ssl.SSLSocket]:
+        """Open a WebSocket and yield its connection, for `send_message`, `read_until` and `wait_until_closed`."""
+        headers = (
+            f"GET {path} HTTP/1.1",
+            f"Host: {self.hostname}",
+            f"Authorization: Bearer {token}",
+            "Connection: Upgrade",
+            "Upgrade: websocket",
+            "Sec-WebSocket-Version: 13",
+            f"Sec-WebSocket-Key: {'A' * 22}==",
+        )
+        with self.connect_tls() as sock:
+            sock.sendall(("\r\n".join(headers) + "\r\n\r\n").encode())
+            head = read_until(sock, b"\r\n\r\n")
+            assert b" 101 " in head, head
+            yield sock
+
+    def find_audit_record(self, text: str, **options: Any) -> Any:
+        """Wait for the first record of the cluster's audit log that contains the text."""
+        with self.stream("GET", "/shoal/v1/cluster/audit?since=1", **options) as records:
+            return next(json.loads(line) for line in records if text.encode() in line)
+
     def is_served(self) -> bool:
         try:
             return self.request("GET", "/").status == 302
@@ -121,6 +144,27 @@ class DomainClient:
 
     def wait_until_served(self, timeout: float = 90) -> None:
         until(self.is_served, f"{self.address} serves {self.hostname} with its certificate", timeout=timeout)
+
+
+def send_message(websocket: ssl.SSLSocket, data: bytes) -> None:
+    """Send a binary message of at most 125 bytes, with a mask of zeros."""
+    websocket.sendall(bytes((0x82, 0x80 | len(data), 0, 0, 0, 0)) + data)
+
+
+def read_until(sock: socket.socket, end: bytes) -> bytes:
+    received = b""
+    while not received.endswith(end):
+        byte = sock.recv(1)
+        assert byte, f"the connection closed after {received!r}"
+        received += byte
+    return received
+
+
+def wait_until_closed(sock: socket.socket) -> None:
+    """Discard data until the other side closes the connection. Raises TimeoutError."""
+    with suppress(ConnectionError, ssl.SSLError):
+        while sock.recv(1 << 16):
+            pass
 
 
 @contextmanager

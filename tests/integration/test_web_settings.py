@@ -322,6 +322,20 @@ async def test_forward_auth_delegates_access_to_login_service(testbed: ProxyTest
     assert (await testbed.get("https://away.example.com/")).status == 503
 
 
+async def test_dashboard_domain_reaches_no_route_redirect_or_login_service(testbed: ProxyTestbed) -> None:
+    """Admission refuses most of these routes. The proxy does not depend on that."""
+    await testbed.set_services(
+        service("s1", WebRoute(host="shop.example.com", login="https://login.example.com/verify")),
+        service("s2", WebRoute(host="login.example.com"), tasks=TASK_ADDRESSES[1:]),
+        service("s3", WebRoute(host="www.example.com", redirect_from=["*.example.com"])),
+        needs=ProxyInputs(settings=WebSettings(dashboard_hostname="login.example.com")),
+    )
+    assert (await testbed.get(SHOP_URL, "-H", "Cookie: session=tom")).status == 421
+    assert (await testbed.get("https://www.example.com/", "-H", "Host: login.example.com")).status == 421
+    assert (await testbed.get("http://login.example.com/a")).headers["location"] == "https://login.example.com/a"
+    assert (await testbed.get("https://login.example.com/")).status == 0, "the testbed closes what it gets from HAProxy"
+
+
 async def test_raw_haproxy_lines_apply_and_invalid_ones_are_isolated(testbed: ProxyTestbed) -> None:
     good = WebRoute(host="shop.example.com", haproxy_config=["http-request set-header X-Raw yes"])
     bad = WebRoute(host="bad.example.com", haproxy_config=["http-request no-such-thing"])
