@@ -1,4 +1,4 @@
-"""Lists the released guides and scripts that no longer work. docs/reference/compatibility.md gives the reasons.
+"""Lists the released guides and scripts that no longer work. The manual's exceptions give the reasons.
 
 A new or changed entry needs a new exception, with a scenario in corrections/cases.py.
 """

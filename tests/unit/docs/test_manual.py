@@ -1,7 +1,6 @@
 """Checks that the manual's links resolve, its generated pages are up to date, and every page is reachable from the README."""
 
 import re
-import unicodedata
 from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
@@ -15,31 +14,22 @@ from cli.main import shoal
 from docs.generate import format_commands_page, pages
 from docs.stage_site import find_linked_files
 from shoal.settings import build_parser
+from tests.harness.markdown import find_anchors, remove_code_blocks
 
 REPO = Path(__file__).parents[3]
 PAGES = [*REPO.glob("*.md"), *REPO.glob("docs/**/*.md")]
 SOURCES = ("shoal", "manager", "worker", "common", "cli")
 LINK = re.compile(r"\]\((?!https?://)([^)#\s]*)(#[^)\s]*)?\)")
-_CODE_BLOCK = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
-
-
-def _text_without_code(page: Path) -> str:
-    return _CODE_BLOCK.sub("", page.read_text())
 
 
 @cache
 def _anchors(page: Path) -> set[str]:
-    """Return the anchors that common Markdown renderers generate for a page's headings."""
-    anchors: set[str] = set()
-    for heading in re.findall(r"^#+ (.+)$", _text_without_code(page), re.MULTILINE):
-        words = unicodedata.normalize("NFC", re.sub(r"[^\w\- ]", "", heading.lower())).replace(" ", "-")
-        anchors.add(f"#{words}")
-    return anchors
+    return find_anchors(page.read_text())
 
 
 def _links(page: Path) -> list[tuple[Path, str]]:
     """Return (file, anchor) for each link within the project."""
-    found = LINK.findall(_text_without_code(page))
+    found = LINK.findall(remove_code_blocks(page.read_text()))
     return [((page.parent / unquote(path)).resolve() if path else page, anchor) for path, anchor in found]
 
 

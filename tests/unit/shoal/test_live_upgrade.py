@@ -36,6 +36,6 @@ def test_supported_release_is_replaced_while_it_runs(tmp_path: Path, version: st
 
 def test_manual_names_the_commit_of_the_release_that_the_refusal_advises() -> None:
     repository = Path(__file__).parents[3]
-    page = (repository / "docs/reference/compatibility.md").read_text()
+    page = (repository / "docs/older-versions.md").read_text()
     [commit] = re.findall(rf"`(\w+)` \({re.escape(OLDEST_SUPPORTED_VERSION)}\)", page)
     assert (repository / "tests/unit/formats/releases" / commit).is_dir()
