@@ -121,6 +121,14 @@ async def test_preview_takes_no_requests_from_another_stack(manager: Api, served
     assert "another stack serves" in message
 
 
+async def test_preview_cannot_take_the_domain_of_the_dashboard(manager: Api, user: Json) -> None:
+    host = "42.preview.example.com"
+    await change_group(manager, Domain="preview.example.com")
+    assert (await manager.call("POST", "/shoal/v1/cluster/dashboard", {"Hostname": host}))[0] == 204
+    _, message = await manager.expect_error("POST", PREVIEW_PATH, request_for(web={"x-shoal": {"web": host}}), user)
+    assert "reserved for the dashboard" in message
+
+
 async def test_middlewares_are_not_shared_in_either_direction(manager: Api) -> None:
     def router(host: str, middleware: str) -> Json:
         return {"traefik.http.routers.a.rule": f"Host(`{host}`)", "traefik.http.routers.a.middlewares": middleware}
