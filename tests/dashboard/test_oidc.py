@@ -6,10 +6,12 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
+from tests.harness.dashboard_domain import HOSTNAME, dashboard_domain
 
 from tests.dashboard.browser import CHROMIUM_FLAGS, prepare_launcher
 from tests.dashboard.live_node import button, running_node
@@ -26,7 +28,7 @@ pytestmark = pytest.mark.skipif(
 
 @contextmanager
 def _provider(shoald: Daemon) -> Iterator[None]:
-    redirects = (f"https://{shoald.address}:2376/dashboard/", "http://127.0.0.1/")
+    redirects = (f"https://{shoald.address}:2376/dashboard/", f"https://{HOSTNAME}/dashboard/", "http://127.0.0.1/")
     command = shoald.inside("node", "provider.js", PORT, "team", *redirects)
     with subprocess.Popen(command, cwd=HERE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as process:
         assert process.stdout is not None
@@ -70,6 +72,33 @@ def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -
             page.goto(f"https://{shoald.address}:2376/dashboard/")
             shoald.shoal("user", "rm", "ann")
             expect(page.get_by_label("Access token")).to_be_visible()
+
+
+def test_oidc_sign_in_at_the_domain(browser: Browser, tmp_path: Path) -> None:
+    (tmp_path / "secret").write_text("a secret: 1%\n")
+    flags = ("--oidc-issuer", ISSUER, "--oidc-secret", str(tmp_path / "secret"), "--oidc-groups", "team=view")
+    with running_node(*flags) as (shoald, _), _provider(shoald):
+        shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
+        launcher = prepare_launcher(shoald.netns, tmp_path)
+        with dashboard_domain(shoald, tmp_path) as client:
+            invalid = {"code": "invalid", "verifier": "v" * 43, "nonce": "n", "redirect": f"{client.url}/dashboard/"}
+            assert client.request("POST", "/shoal/v1/sign-in", invalid).status == 401
+
+            arguments = [*CHROMIUM_FLAGS, *client.browser_arguments]
+            with closing(browser.browser_type.launch(executable_path=launcher, args=arguments)) as node_browser:
+                page = node_browser.new_context().new_page()
+                page.goto(client.url)
+                button(page, "Sign in with 127.0.0.1").click()
+                _approve(page, "ann")
+                expect(button(page, "Log out ann")).to_be_visible()
+                other = page.context.new_page()
+                other.goto(client.url)
+                expect(button(other, "Log out ann")).to_be_visible()
+
+                (session,) = shoald.call_api("/shoal/v1/cluster/users/ann/tokens")
+                assert datetime.fromisoformat(session["Until"]) <= datetime.now(UTC) + timedelta(hours=8)
+                assert shoald.shoal("swarm", "ca", "--rotate").returncode == 0
+                expect(other.get_by_label("Access token")).to_be_visible()
 
 
 def _check_cli_login(shoald: Daemon, page: Page, directory: Path) -> None:
