@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
-from tests.harness.dashboard_domain import DomainClient, dashboard_domain
 
 from tests.dashboard.browser import CHROMIUM_FLAGS, PageOpener, checked_pages, prepare_launcher
 from tests.dashboard.live_node import button, open_route, running_node, select_by_label
 from tests.harness.daemon import Daemon
+from tests.harness.dashboard_domain import DomainClient, dashboard_domain
 from tests.harness.wait import until
 
 USERS_PATH = "/shoal/v1/cluster/users"

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
-from tests.harness.dashboard_domain import HOSTNAME, dashboard_domain
 
 from tests.dashboard.browser import CHROMIUM_FLAGS, prepare_launcher
 from tests.dashboard.live_node import button, running_node
 from tests.harness.daemon import REPO, Daemon
+from tests.harness.dashboard_domain import HOSTNAME, dashboard_domain
 
 HERE = Path(__file__).parent
 PORT = "3000"

@@ -147,7 +147,7 @@ def test_edit_sends_what_the_shown_command_does(page: Page, shoald: Daemon, tmp_
     expect_rejected_field(page, "Stacks", "at least one stack")
     dialog.get_by_label("Stacks").fill("shop")
     expect(dialog).to_contain_text("alice can no longer deploy blog.")
-    command = shown_text(page, "Equivalent command").inner_text()
+    command = shown_text(page, "Equivalent command").text_content()
     button(page, "Save").click()
     expect(page.get_by_text("Updated alice.")).to_be_visible()
     after = before | {"Stacks": ["shop"], "Web": []}

@@ -12,7 +12,6 @@ from unittest.mock import MagicMock
 from urllib.parse import quote
 
 import pytest
-from tests.harness.dashboard_domain import DOMAIN_PATH, DomainClient, dashboard_domain
 
 from common.auth.caller import ADMIN, DEPLOY, METRICS, ROLES, VIEW
 from common.auth.route_policy import RESTRICTED_ROLES, ROUTE_POLICY
@@ -21,6 +20,7 @@ from common.web.dashboard import SESSION_PATH, SIGN_IN_PATH, TICKET_PATH
 from manager.api.routes import routes as manager_routes
 from tests.dashboard.form_actions import CLOSED_PORT, CLUSTER, FORM_ACTIONS, REPOSITORY
 from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.dashboard_domain import DOMAIN_PATH, DomainClient, dashboard_domain
 from tests.harness.images import busybox_archive
 from tests.harness.wait import until
 from worker.api.public_endpoints import UnauthenticatedEndpoints
@@ -67,12 +67,12 @@ class Site(NamedTuple):
             is_stream = response.status < 400 and response.length is None
             return Reply(response.status, "" if is_stream else response.read().decode(errors="replace"))
 
-    def replay(self, token: str, route: str, name: str = "none", body: object = MALFORMED_BODY) -> Reply:
+    def replay(self, token: str, route: str, name: str = "missing", body: object = MALFORMED_BODY) -> Reply:
         method = route.split()[0]
         return self.send(token, method, fill_path(route, name), None if method in ("GET", "HEAD") else body)
 
     def replay_with_ticket(self, token: str, route: str) -> Reply:
-        path = fill_path(route, "none")
+        path = fill_path(route, "missing")
         ticket = self.client.request("POST", f"{TICKET_PATH}?for={quote(path, safe='')}", token=token).json()["ticket"]
         return self.send("", "GET", f"{path}&ticket={ticket}")
 
@@ -198,7 +198,7 @@ def check_viewer_reads_no_values(site: Site) -> None:
     assert PRIVATE_VALUE in site.replay(site.sessions[ADMIN], "GET /services/{id}", objects["services"]).text
     for route in sorted(read_documented_routes(VIEW)):
         if route.startswith("GET"):
-            reply = site.replay(site.sessions[VIEW], route, objects.get(kind_of_parameter(route), "none"))
+            reply = site.replay(site.sessions[VIEW], route, objects.get(kind_of_parameter(route), "missing"))
             assert PRIVATE_VALUE not in reply.text, route
 
 

@@ -9,12 +9,12 @@ from pathlib import Path
 from urllib.parse import quote
 
 import pytest
-from tests.harness.dashboard_domain import DOMAIN_PATH, HOSTNAME, DomainClient, dashboard_domain
 
 from common.protocol.users_api import token_digest
 from common.web.dashboard import SESSION_PATH, SIGN_IN_PATH, TICKET_PATH
 from tests.dashboard.team import Team
 from tests.harness.daemon import Daemon, daemon
+from tests.harness.dashboard_domain import DOMAIN_PATH, HOSTNAME, DomainClient, dashboard_domain
 from tests.harness.wait import until
 from worker.api.domain.failed_sign_ins import MAX_FAILURES_PER_SOURCE
 

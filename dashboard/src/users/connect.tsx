@@ -4,12 +4,13 @@ import { useFetch } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
 import { Loading } from "../ui/loading";
 import { Notice } from "../ui/notice";
+import { DOMAIN_PATH, type DashboardDomain } from "./domain/requests";
 import type { UserSpec } from "./requests";
 import { useRemoteAccess } from "./use-remote-access";
 
 /** Renders the dashboard's URL, the user's new `token` if there is one, and the commands for a client. */
 export function ConnectInstructions({ user, token }: { user: UserSpec; token?: ComponentChildren }) {
-  const [domain] = useFetch<{ IsEnabled: boolean; URL: string }>("/shoal/v1/cluster/dashboard");
+  const [domain] = useFetch<DashboardDomain>(DOMAIN_PATH);
   const canUseDashboard = user.Role !== "metrics";
   const url = canUseDashboard && domain?.IsEnabled ? domain.URL : "";
   return (

@@ -3,10 +3,11 @@ import { type Column, Table } from "../ui/table";
 import { isNarrow } from "../ui/viewport";
 import type { User } from "./requests";
 
-/** Describes a user's stacks and domains on a phone, which has no space for their columns. */
+/** Describes a user's role, stacks and domains on a phone, which has no space for their columns. */
 function describeGrants({ Spec }: User): string {
-  if (!isNarrow.value || !Spec.Stacks.length) return "";
-  return `Stacks: ${Spec.Stacks.join(", ")}. Domains: ${Spec.Web.join(", ") || "none"}.`;
+  if (!isNarrow.value) return "";
+  if (!Spec.Stacks.length) return `Role: ${Spec.Role}.`;
+  return `Role: ${Spec.Role}. Stacks: ${Spec.Stacks.join(", ")}. Domains: ${Spec.Web.join(", ") || "none"}.`;
 }
 
 function describeCertificate({ Spec, CertificateState }: User): string {
@@ -63,14 +64,14 @@ export function UserList({ users, onAction }: { users: User[]; onAction: OnActio
       </EmptyState>
     );
   const columns: Column<User>[] = [
-    { title: "Name", sortKey: ({ Spec }) => Spec.Name, cell: ({ Spec }) => Spec.Name },
-    { title: "Role", sortKey: ({ Spec }) => Spec.Role, cell: ({ Spec }) => Spec.Role, reason: describeUser },
+    { title: "Name", sortKey: ({ Spec }) => Spec.Name, cell: ({ Spec }) => Spec.Name, reason: describeUser },
+    { title: "Role", sortKey: ({ Spec }) => Spec.Role, cell: ({ Spec }) => Spec.Role, minViewport: "half" },
     { title: "Stacks", cell: (user) => formatGrants(user, user.Spec.Stacks), minViewport: "half" },
     { title: "Domains", cell: (user) => formatGrants(user, user.Spec.Web), minViewport: "half" },
     { title: "Token expires", cell: ({ TokenUntil }) => TokenUntil?.slice(0, 10) ?? "–", minViewport: "wide" },
     {
       title: "Actions",
-      width: isNarrow.value ? "150px" : "340px",
+      width: "245px",
       cell: (user) => <UserActions user={user} onAction={onAction} />,
     },
   ];
