@@ -79,6 +79,21 @@ def test_every_node_serves_the_domain_as_a_remote_api(
     assert client.find_audit_record("relayed", token=token)["Address"] == OUTSIDE
 
 
+def test_session_starts_and_ends_on_every_manager(cluster_lab: ClusterLab, client: DomainClient, token: str) -> None:
+    entries = [client.through(host.ip) for host in cluster_lab.managers]
+    for entry in entries:
+        entry.wait_until_served()
+    session = entries[0].request("POST", "/dashboard/session", token=token).json()["token"]
+    servers = {entry.request("GET", "/dashboard/session", token=session).json()["server"] for entry in entries}
+    assert len(servers) == len(entries)
+
+    assert entries[1].request("DELETE", "/dashboard/session", token=session).status == 204
+    until(
+        lambda: all(entry.request("GET", "/info", token=session).status in (401, 429) for entry in entries),
+        "every manager rejects the session",
+    )
+
+
 def test_terminal_and_large_transfers_work_through_a_worker(
     cluster_lab: ClusterLab, client: DomainClient, token: str
 ) -> None:

@@ -65,7 +65,13 @@ export function UserList({ users, onAction }: { users: User[]; onAction: OnActio
     );
   const columns: Column<User>[] = [
     { title: "Name", sortKey: ({ Spec }) => Spec.Name, cell: ({ Spec }) => Spec.Name, reason: describeUser },
-    { title: "Role", sortKey: ({ Spec }) => Spec.Role, cell: ({ Spec }) => Spec.Role, minViewport: "half" },
+    {
+      title: "Role",
+      sortKey: ({ Spec }) => Spec.Role,
+      cell: ({ Spec }) => Spec.Role,
+      width: "90px",
+      minViewport: "half",
+    },
     { title: "Stacks", cell: (user) => formatGrants(user, user.Spec.Stacks), minViewport: "half" },
     { title: "Domains", cell: (user) => formatGrants(user, user.Spec.Web), minViewport: "half" },
     { title: "Token expires", cell: ({ TokenUntil }) => TokenUntil?.slice(0, 10) ?? "–", minViewport: "wide" },
