@@ -515,7 +515,7 @@ DIFFERENCES = (
     Difference(
         other_files_need_confirmation,
         ("refusal",),
-        "stacks.md",
+        "checkouts.md",
         "`up` asks on a terminal, or stops a script and names the fix",
     ),
     Difference(
