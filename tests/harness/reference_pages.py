@@ -6,8 +6,7 @@ from examples.lab.host import REPO
 
 REFERENCE_PAGES = sorted(REPO.glob("docs/reference/*.md"))
 _LOOKUP_TABLES = ("compatibility", "docker-differences", "performance", "ports", "renamed", "roles")
-_MERGED_PAGES = ("stack-services",)  # these only forward older links
-FEATURE_PAGES = [page for page in REFERENCE_PAGES if page.stem not in (*_LOOKUP_TABLES, *_MERGED_PAGES)]
+FEATURE_PAGES = [page for page in REFERENCE_PAGES if page.stem not in _LOOKUP_TABLES]
 
 
 def read_opening(page: Path) -> str:
