@@ -192,6 +192,31 @@ def test_idle_connection_is_closed_but_an_authenticated_one_stays(
         read_until(events, b"later")
 
 
+def test_interrupted_connections_leave_no_sockets(shoald: Daemon, client: DomainClient, token: str) -> None:
+    def count_descriptors() -> int:
+        assert shoald.process is not None
+        return len(os.listdir(f"/proc/{shoald.process.pid}/fd"))
+
+    hello = ssl.MemoryBIO()
+    handshake = ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), hello, server_hostname=HOSTNAME)
+    with suppress(ssl.SSLWantReadError):
+        handshake.do_handshake()
+    first_record = hello.read()
+    before = count_descriptors()
+
+    for _ in range(10):
+        for rest in (b"", b"not TLS" * 10):
+            with client.connect_tcp() as sock:
+                sock.sendall(first_record + rest)
+                sock.recv(1)
+        with client.connect_tls() as sock:
+            sock.sendall(b"GET /info HT")
+        with client.websocket("/events", token):
+            pass
+
+    until(lambda: count_descriptors() < before + 10, "the daemon has closed the sockets")
+
+
 def test_one_visitor_cannot_take_the_connections_of_others(shoald: Daemon, client: DomainClient, token: str) -> None:
     local = replace(client, netns=Path("/run/netns", shoald.netns), address="127.0.0.1")
     with ExitStack() as stack:

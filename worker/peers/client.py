@@ -37,7 +37,9 @@ class PeerClient(SharedHttpSession):
     async def connect_websocket(self, address: str, path: str, **options: Any) -> aiohttp.ClientWebSocketResponse:
         """Open a WebSocket to the peer port at `address`. Use it inside `keep_open()`."""
         tls = self._require_tls()
-        return await self.session.ws_connect(f"https://{address}{path}", ssl=tls, **options)
+        url = f"https://{address}{path}"
+        websocket: aiohttp.ClientWebSocketResponse = await self.session.ws_connect(url, ssl=tls, **options)
+        return websocket
 
     def _require_tls(self) -> ssl.SSLContext:
         tls = self._membership.tls if self._membership is not None else None

@@ -11,6 +11,7 @@ import socket
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
+from typing import Any
 
 import aiohttp
 import msgspec
@@ -35,7 +36,12 @@ CONTACT_TIMEOUT = 6.0  # seconds; long enough for an election
 _RECONNECT_DELAY = 0.5  # seconds
 _ROLE_POLL_INTERVAL = 30.0  # seconds
 # Anyone can send headers here, so their limits are lower than the local API's.
-_SERVER_OPTIONS = {"max_line_size": 32 << 10, "max_field_size": 32 << 10, "max_headers": 64, "keepalive_timeout": 120}
+_SERVER_OPTIONS: dict[str, Any] = {
+    "max_line_size": 32 << 10,
+    "max_field_size": 32 << 10,
+    "max_headers": 64,
+    "keepalive_timeout": 120,
+}
 
 log = structlog.get_logger()
 

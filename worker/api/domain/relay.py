@@ -62,6 +62,8 @@ class DomainRelay:
                 await client.flush()
         except OSError as error:
             log.debug("closed a connection to the dashboard's domain", error=str(error))
+        except Exception:  # one visitor must not end the connections of the others
+            log.exception("failed to relay a connection to the dashboard's domain")
         finally:
             client.close()
 
