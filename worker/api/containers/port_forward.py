@@ -11,8 +11,8 @@ from aiohttp import web
 from common.api.http import required_query_int
 from common.errors import Conflict, InvalidArgument, Unavailable
 from worker.api.http import RAW_STREAM_TYPE, hijack
+from worker.api.transport.tunnel_stream import CHUNK_SIZE, LocalTunnelStream, abort_on_disconnect, relay_streams
 from worker.api.tunnel.proxy import HijackedClientStream
-from worker.api.tunnel.stream import CHUNK_SIZE, LocalTunnelStream, abort_on_disconnect, relay_streams
 from worker.engine.container.container import Container
 from worker.engine.containers import ContainerManager
 from worker.network.assembly.networks import LocalNetworkManager

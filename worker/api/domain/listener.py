@@ -27,7 +27,7 @@ from common.protocol.users_api import USERS_SYNC_PATH
 from worker.api.domain.connections import VisitorConnections, max_visitor_connections
 from worker.api.domain.gate import DomainGate
 from worker.api.domain.visit import DomainPeerName
-from worker.api.tunnel.stream import CHUNK_SIZE, ClientTunnelStream, LocalTunnelStream, relay_streams
+from worker.api.transport.tunnel_stream import CHUNK_SIZE, ClientTunnelStream, LocalTunnelStream, relay_streams
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
 

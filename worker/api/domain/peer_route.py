@@ -14,7 +14,7 @@ from common.identity.tls import PeerIdentity
 from common.net.keepalive import enable_keepalive
 from worker.api.domain.addresses import normalize_address
 from worker.api.domain.listener import DomainListener
-from worker.api.tunnel.stream import CHUNK_SIZE, WebSocketTunnelStream, abort_on_disconnect
+from worker.api.transport.tunnel_stream import CHUNK_SIZE, WebSocketTunnelStream, abort_on_disconnect
 from worker.membership.manager_api import LocalManagerClient
 from worker.peers.server import PeerRoute
 

@@ -14,7 +14,12 @@ from worker.api.domain.addresses import read_proxy_header
 from worker.api.domain.connections import VisitorConnections, max_visitor_connections
 from worker.api.domain.listener import DomainListener
 from worker.api.domain.peer_route import MAX_MESSAGE_SIZE, VISITOR_TUNNEL_PATH
-from worker.api.tunnel.stream import LocalTunnelStream, WebSocketTunnelStream, abort_on_disconnect, relay_streams
+from worker.api.transport.tunnel_stream import (
+    LocalTunnelStream,
+    WebSocketTunnelStream,
+    abort_on_disconnect,
+    relay_streams,
+)
 from worker.peers.client import PeerClient
 
 ATTEMPT_TIMEOUT = 3.0  # seconds for one manager to accept a connection

@@ -13,7 +13,7 @@
 2. The manager returns the container's node and a grant for it (common/net/tunnel_api.py). Managers know only task containers. For any
    other container, an admin's request searches all nodes that allow it (worker/api/tunnel/listing.py).
 3. The pool (worker/api/tunnel/pool.py) reuses or opens a connection to that node.
-4. A stream (worker/api/tunnel/stream.py) carries the client's HTTP connection byte for byte, and supports half-close.
+4. A stream (worker/api/transport/tunnel_stream.py) carries the client's HTTP connection byte for byte, and supports half-close.
 5. The server (worker/api/tunnel/server.py) passes it to an Engine API that has only the endpoints open to other nodes.
 
 Cluster-wide queries use the same path and go concurrently to all nodes, including this one: the container list

@@ -15,7 +15,7 @@ from common.net.error_messages import describe_request_error
 from common.net.internal_http import create_internal_session
 from common.net.keepalive import keepalive_socket, reset_on_close
 from common.net.tunnel_api import TUNNEL_PATH, NodeLocation
-from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, WebSocketTunnelStream, abort_on_disconnect
+from worker.api.transport.tunnel_stream import CHUNK_SIZE, TunnelStream, WebSocketTunnelStream, abort_on_disconnect
 from worker.membership.membership import NodeMembership
 from worker.peers.client import CONNECT_TIMEOUT, GRANT_HEADER
 

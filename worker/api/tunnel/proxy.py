@@ -26,9 +26,9 @@ from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
 from common.reasons import ErrorCode
 from worker.api.access.deploy_access import forbid_privileged_container
 from worker.api.http import HijackedConnection, route_name, take_over_connection
+from worker.api.transport.tunnel_stream import CHUNK_SIZE, TunnelStream, abort_on_disconnect, relay_streams
 from worker.api.tunnel.listing import find_standalone_container
 from worker.api.tunnel.pool import NodeTunnelPool, TunnelNotServed
-from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, abort_on_disconnect, relay_streams
 from worker.membership.membership import NodeMembership
 
 # returns the manager's JSON for a path, or a default if this node has no manager

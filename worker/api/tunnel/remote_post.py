@@ -12,8 +12,8 @@ from common.errors import Unavailable, error_from_status
 from common.net.tunnel_api import NodeLocation
 from common.older_messages import infer_error_code
 from common.reasons import ErrorCode
+from worker.api.transport.tunnel_stream import TunnelStream
 from worker.api.tunnel.pool import NodeTunnelPool, TunnelNotServed
-from worker.api.tunnel.stream import TunnelStream
 
 
 async def post_to_node(

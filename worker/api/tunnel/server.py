@@ -22,7 +22,7 @@ from common.net.keepalive import enable_keepalive
 from common.settings import DaemonSettings
 from worker.api.access.audit import AuditLog
 from worker.api.server import create_api_app, create_api_runner
-from worker.api.tunnel.stream import (
+from worker.api.transport.tunnel_stream import (
     CHUNK_SIZE,
     LocalTunnelStream,
     WebSocketTunnelStream,

@@ -16,10 +16,10 @@ from common.identity.tls import NodeTlsContexts
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation
 from tests.harness.identities import RootIssuer
 from tests.harness.ports import free_port
+from worker.api.transport.tunnel_stream import TunnelStream
 from worker.api.tunnel import proxy
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.proxy import RemoteContainerProxy
-from worker.api.tunnel.stream import TunnelStream
 from worker.membership.membership import NodeMembership
 
 ID, TASK = "c" * 64, "t" * 25

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from worker.api.tunnel.stream import relay_streams
+from worker.api.transport.tunnel_stream import relay_streams
 
 
 class _SilentStream:
