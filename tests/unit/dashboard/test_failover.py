@@ -15,7 +15,7 @@ from cli.dashboard.failover import create_manager_selector
 from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer
 from cli.endpoint import parse_daemon_address
-from tests.unit.dashboard.test_server import FILES, Page, complete_deploy_request, read_error
+from tests.unit.dashboard.page import FILES, Page, complete_deploy_request, read_error
 
 
 class FakeManager:

@@ -4,7 +4,6 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any
 
 import pytest
 from aiohttp import ClientSession, WSServerHandshakeError, web
@@ -16,8 +15,7 @@ from cli.dashboard.auth import TICKET_LIFETIME, DashboardBrowserAuth
 from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer
 from cli.endpoint import parse_daemon_address
-
-FILES = {"index.html": b"<title>Shoal</title>", "assets/main-1a2b.js": b"go()"}
+from tests.unit.dashboard.page import FILES, Page, complete_deploy_request, read_error
 
 
 def make_fake_daemon() -> web.Application:
@@ -50,33 +48,6 @@ def make_fake_daemon() -> web.Application:
     return app
 
 
-def complete_deploy_request(body: dict[str, Any]) -> tuple[dict[str, Any], dict[str, str]]:
-    return {**body, "By": "me"}, {"X-Registry-Config": "secret"}
-
-
-class Page:
-    """Simulates a browser with the dashboard open. `path` may also be a full URL."""
-
-    def __init__(self, address: str, session: ClientSession) -> None:
-        self.address = URL(address)
-        self.session = session
-
-    def send_request(self, path: str, method: str = "GET", **options: Any) -> Any:
-        return self.session.request(method, self.address.join(URL(path, encoded=True)), **options)
-
-    async def log_in(self) -> None:
-        """Exchange the ticket for a token, as the page does, because browsers do not send the URL fragment."""
-        ticket = URL(self.address.fragment).query["ticket"]
-        async with self.send_request("/dashboard/session", "POST", json={"ticket": ticket}) as response:
-            assert (response.status, [*response.cookies]) == (200, []), await response.text()
-            self.session.headers["Authorization"] = f"Bearer {(await response.json())['token']}"
-
-    async def open_websocket(self, path: str) -> Any:
-        async with self.send_request(f"/dashboard/ticket?for={path}", "POST") as response:
-            ticket = (await response.json())["ticket"]
-        return self.session.ws_connect(self.address.join(URL(f"{path}?ticket={ticket}")), headers={"Authorization": ""})
-
-
 @asynccontextmanager
 async def open_dashboard(daemon: int) -> AsyncIterator[Page]:
     """Start a dashboard server for the daemon on port `daemon`, and yield a browser page."""
@@ -94,11 +65,6 @@ async def open_dashboard(daemon: int) -> AsyncIterator[Page]:
 async def page() -> AsyncIterator[Page]:
     async with TestServer(make_fake_daemon()) as daemon_server, open_dashboard(daemon_server.port) as browser_page:
         yield browser_page
-
-
-async def read_error(pending: Any) -> tuple[int, str]:
-    async with pending as response:
-        return response.status, (await response.json())["message"]
 
 
 async def test_login_url_authenticates_a_browser(page: Page) -> None:
