@@ -36,6 +36,8 @@ function MenuLinks() {
 function SectionTabs() {
   const section = availableSections().find(isCurrentSection);
   if (!section || section.pages.length < 2) return null;
+  const { page, segments } = currentLocation.value;
+  if (page === "stacks" && segments.length) return null; // a stack's page has its own tabs and deploy button
   return (
     <nav class="tabs" aria-label={section.title}>
       {section.pages.map(({ path, title }) => (
