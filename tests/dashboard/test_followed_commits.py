@@ -133,6 +133,7 @@ def test_deploy_from_git_reports_each_outcome(browser: Browser, team: Team, site
     with open_stack(browser, team, "deploy") as (page,):
         button(page, "Deploy from Git").click()
         expect_toast(page, "Nothing to deploy")
+        expect(page.get_by_role("link", name="Deploy", exact=True)).to_have_count(0)
         second = site.commit("Second")
         button(page, "Deploy from Git").click()
         expect_toast(page, f"Commit {second} is deployed as revision 2")
@@ -196,13 +197,17 @@ def test_build_is_canceled_and_retried(browser: Browser, team: Team, site: Site)
         expect_toast(page, "Canceled build 2")
         expect(newest_deploy(page)).to_contain_text("stopped by deploy@")
         assert site.details()["Revision"] == 1
-        assert "/builds/2/cancel" in site.shoal("cluster", "audit", "--format", "json")
+        assert "/builds/2/cancel" in site.shoal(
+            "events", "--audit", "--since", "1h", "--until", "0s", "--format", "json"
+        )
 
         button(newest_deploy(page), "Retry").click()
         expect(newest_deploy(page)).to_contain_text("Build 3building")
 
 
-def test_unreadable_repository_and_blocked_commit_have_buttons(browser: Browser, team: Team, site: Site) -> None:
+def test_unreadable_repository_and_blocked_commit_have_buttons(
+    browser: Browser, team: Team, site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with open_stack(browser, team, "deploy") as (page,):
         problem = page.locator(".findings")
         (site.repository.directory / ".git/info/refs").unlink()
@@ -212,14 +217,16 @@ def test_unreadable_repository_and_blocked_commit_have_buttons(browser: Browser,
         expect(problem).to_contain_text("The repository of shop cannot be read.")
 
         site.shoal("stack", "strict", "on", "shop")
-        commit = site.commit("Empty a variable", environment={"SMTP": "${UNSET}"})
+        commit = site.commit("Use a value from the shell", environment={"SMTP": "${SHELL_SMTP}"})
+        monkeypatch.setenv("SHELL_SMTP", "mail")
+        site.shoal("up", "--wait", "--yes", "-p", "shop", "-f", str(site.repository.directory / "compose.yaml"))
         button(problem, "Retry").click()
         expect_toast(page, f"Commit {commit} was not deployed")
         open_route(page, "stacks/shop")
         button(problem, "Deploy anyway").click()
         expect(page.get_by_role("dialog")).to_contain_text("SMTP")
         confirm(page, "Deploy anyway")
-        expect_toast(page, f"Commit {commit} is deployed as revision 2")
+        expect_toast(page, f"Commit {commit} is deployed as revision 3")
 
 
 def test_admin_approves_only_the_changes_that_the_review_shows(browser: Browser, team: Team, site: Site) -> None:
