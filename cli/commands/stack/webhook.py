@@ -77,7 +77,7 @@ def rm(session: CliSession, name: str) -> None:
 
 def _print_secret(issued: WebhookSecretJson) -> None:
     echo(f"URL: {issued['URL'] or _NO_DOMAIN}", err=True)
-    echo("Enter it in the repository's webhook settings, with this secret, which is shown only once:", err=True)
+    echo("Have the Git server send push events to it as JSON, with this secret, which is shown only once:", err=True)
     print(issued["Secret"])
 
 

@@ -47,7 +47,7 @@ const webhookPath = (stack: string): string => `${stackPath(stack)}/follow/webho
 function SecretDialog({ stack, issued, onClose }: { stack: string; issued: IssuedSecret; onClose: () => void }) {
   return (
     <Dialog title={`Webhook of ${stack}`}>
-      <p>Enter both in the repository's webhook settings, for push events. The secret is shown only once.</p>
+      <p>Enter both in the repository's webhook settings, for push events as JSON. The secret is shown only once.</p>
       {issued.URL && <CopyableText label="URL" text={issued.URL} />}
       <CopyableText label="Secret" text={issued.Secret} />
       <div class="actions end">

@@ -74,6 +74,9 @@ def find_webhook_url(view: StoreView, stack: Stack) -> str:
 def record_webhook_call(view: StoreView, name: str) -> list[Change]:
     """Request a poll. The view must be current, or a request that the leader has already taken would hide this one."""
     stack = find_stack(view, name)
-    if stack is None or not stack.webhook_secret or stack.has_webhook_call:
+    if stack is None or not stack.webhook_secret:
+        return []
+    is_first_with_secret = stack.webhook_called_at is None
+    if stack.has_webhook_call and not is_first_with_secret:
         return []
     return [PutObject(replace(stack, has_webhook_call=True, webhook_called_at=view.now))]

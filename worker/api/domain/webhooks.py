@@ -45,8 +45,8 @@ class WebhookReceiver:
         signature = await _sign_body(request, secret)
         if not _has_valid_credential(request.headers, secret, signature):
             raise Unauthorized(
-                "the webhook's URL or secret is wrong: check the URL with `shoal stack webhook show STACK`, "
-                "or get a new secret with `shoal stack webhook rotate STACK`"
+                "the webhook's URL, secret or content type is wrong: send application/json to the URL from "
+                "`shoal stack webhook show STACK`, or get a new secret with `shoal stack webhook rotate STACK`"
             )
 
         request[SKIP_AUDIT_KEY] = True  # like any poll; the deploy of a new commit is audited

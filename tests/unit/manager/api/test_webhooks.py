@@ -189,6 +189,7 @@ async def test_rotation_and_removal_end_the_old_secret(
     rotated = (await manager.post(f"{WEBHOOK}/rotate", None))["Secret"]
     assert (await manager.get(WEBHOOK))["CalledAt"] is None
     assert [(await call(git_server, sign(each)))[0] for each in (secret, rotated)] == [401, 202]
+    assert (await manager.get(WEBHOOK))["CalledAt"], "a call with the old secret was still waiting"
 
     await manager.call("DELETE", WEBHOOK)
     assert (await call(git_server, sign(rotated)))[0] == 401
