@@ -113,12 +113,12 @@ test-promises:
 	    $$(grep '^tests/' tests/gate.txt)
 
 # Playwright cannot share a process with asynchronous tests.
-FIRST_SITE_TEST := tests/dashboard/test_first_site.py
+BROWSER_LABS := tests/dashboard/test_first_site.py tests/dashboard/test_team_domain.py
 test-first-site:
 	@packaging/setup databases
 	@packaging/setup browser
 	@packaging/dashboard
-	$(GUARDED_PYTEST) $(FIRST_SITE_TEST)
+	$(GUARDED_PYTEST) $(BROWSER_LABS)
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -141,7 +141,7 @@ test-dashboard:
 	@packaging/dashboard
 	cd dashboard && npm run check
 	cd tests/dashboard && npm ci --no-audit --no-fund --silent
-	$(GUARDED_PYTEST) -n 2 $(PARALLEL) --ignore $(FIRST_SITE_TEST) tests/dashboard
+	$(GUARDED_PYTEST) -n 2 $(PARALLEL) $(addprefix --ignore=,$(BROWSER_LABS)) tests/dashboard
 
 test-wheel: setup
 	$(PY) -m pytest -q tests/release/wheel
