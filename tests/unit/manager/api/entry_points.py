@@ -36,7 +36,7 @@ from tests.unit.manager.api.field_cases import (
     Json,
     container,
 )
-from tests.unit.manager.api.test_gitops import URL, FakeRepository, GitOpsHarness
+from tests.unit.manager.api.followed import URL, FakeRepository, GitOpsHarness
 
 ADMIN, ALICE, VERA = Caller("root"), Caller("alice", DEPLOY, ("shop",)), Caller("vera", VIEW)
 SERVICE_PATH, STACK_PATH = "/shoal/v1/cluster/services/shop_web", f"{stacks.PATH}/shop"

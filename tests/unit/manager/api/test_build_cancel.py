@@ -15,7 +15,7 @@ from tests.harness.api_requests import forwarded_headers
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_gitops import ALICE, PATH, FakeRepository, GitOpsHarness, enable_sync, post_as_alice
+from tests.unit.manager.api.followed import ALICE, PATH, FakeRepository, GitOpsHarness, enable_sync, post_as_alice
 
 
 @pytest.fixture

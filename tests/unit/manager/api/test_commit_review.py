@@ -11,7 +11,7 @@ from manager.findings.stacks import stack_findings
 from manager.store.base import PutObject
 from tests.harness.api_requests import forwarded_headers
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_gitops import (
+from tests.unit.manager.api.followed import (
     ALICE,
     PATH,
     PROJECT,

@@ -3,7 +3,6 @@
 import asyncio
 import base64
 import json
-from collections.abc import Callable
 from random import Random
 from typing import Any
 
@@ -15,18 +14,12 @@ from common.errors import Unavailable
 from common.model import Service, Stack, StackVariables, User, UserSpec
 from common.protocol.gitops_api import (
     CHANGED_HOST_KEY_ADVICE,
-    BuildEvent,
-    DeployCommitRequest,
-    PollRepositoryRequest,
-    PollRepositoryResponse,
 )
 from manager.context import Context
-from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.alert_rules import alert_resolution_message
 from manager.controllers.runner import run_controllers
-from manager.controllers.stack_builds import StackBuildController
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.findings.finding import Kind
 from manager.findings.stacks import stack_findings
@@ -34,86 +27,20 @@ from manager.stacks.gitops.build_log import MAX_COMPRESSED_SIZE
 from manager.stacks.gitops.builds import with_build
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import forwarded_headers
-from tests.harness.controllers import SteppedController
 from tests.harness.findings import list_alerts
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from tests.unit.manager.api.api import NODE, POOLS, Api
-
-PATH = "/shoal/v1/cluster/stacks/shop"
-URL = "https://git.example/shop.git"
-
-
-class FakeRepository:
-    """Fakes the daemon. It deploys `web` at `commit` through the API, unless polls raise `error` or builds fail with `build_error`."""
-
-    def __init__(self, api: Api) -> None:
-        self._api = api
-        self.commit = "1" * 40
-        self.web: dict[str, Any] = {"image": "web:1"}
-        self.error: Exception | None = None
-        self.build_error = ""
-        self.is_blocked = False
-        self.log = "hush output\n"
-        self.requests: list[PollRepositoryRequest] = []
-        self.builds: list[DeployCommitRequest] = []
-        self.responsive = asyncio.Event()
-        self.responsive.set()
-
-    async def poll(self, request: PollRepositoryRequest) -> PollRepositoryResponse:
-        self.requests.append(request)
-        if self.error:
-            raise self.error
-        return PollRepositoryResponse(commit=self.commit, known_hosts="key of the host")
-
-    async def deploy(self, request: DeployCommitRequest, report: Callable[[BuildEvent], None]) -> None:
-        self.builds.append(request)
-        body = {"Project": {"services": {"web": self.web}}, "BuildAttempt": request.attempt}
-        body["Source"] = {"Commit": self.commit}
-        report(BuildEvent(author="Anna"))
-        report(BuildEvent(log=self.log, builds_images=bool(self.build_error)))
-        await self.responsive.wait()
-        if self.build_error:
-            report(BuildEvent(error=self.build_error))
-            return
-        if self.is_blocked and request.confirmed_commit != self.commit:
-            report(BuildEvent(error="this would do harm", is_blocked=True))
-            return
-        _, response = await self._api.call("POST", PATH, body, forwarded_headers(request.caller))
-        report(BuildEvent(error=response.get("message", "")))
-
-
-class GitOpsHarness:
-    """Runs the leader's polls on a fake clock, and then any build that is due."""
-
-    def __init__(self, api: Api, repository: FakeRepository) -> None:
-        self.store = api.store
-        self.poller = GitOpsController(api.store, api.vault, repository.poll)
-        self.builder = StackBuildController(api.store, api.vault, repository.deploy)
-        self._polls = SteppedController(api.store, self.poller)
-
-    async def poll(self, seconds: float = 0) -> int:
-        count = await self._polls.advance(seconds)
-        for key in self.builder.start(self.store.view()):
-            await self.builder.sync(key)
-        return count
-
-    async def poll_after_backoff(self) -> None:
-        build = self.stack.latest_build
-        if build.retry_at:
-            await self.store.commit([PutObject(with_build(self.stack, replace(build, retry_at=build.finished_at)))])
-        await self.poll(600)
-
-    @property
-    def stack(self) -> Stack:
-        (stack,) = self.store.view().all(Stack)
-        return stack
-
-    @property
-    def image(self) -> str:
-        (service,) = self.store.view().all(Service)
-        container = service.spec.task_template.container_spec
-        return container.image if container else ""
+from tests.unit.manager.api.followed import (
+    ALICE,
+    PATH,
+    URL,
+    USER_CHANGES,
+    FakeRepository,
+    GitOpsHarness,
+    enable_sync,
+    post_as_alice,
+)
 
 
 @pytest.fixture
@@ -124,11 +51,6 @@ def repository(manager: Api) -> FakeRepository:
 @pytest.fixture
 def leader(manager: Api, repository: FakeRepository) -> GitOpsHarness:
     return GitOpsHarness(manager, repository)
-
-
-async def enable_sync(manager: Api, **settings: Any) -> None:
-    status, response = await manager.call("POST", f"{PATH}/follow", {"URL": URL, **settings})
-    assert status == 204, response
 
 
 async def test_build_records_the_author_of_its_commit(manager: Api, leader: GitOpsHarness) -> None:
@@ -406,22 +328,6 @@ async def test_repeated_follow_keeps_the_host_key(manager: Api, leader: GitOpsHa
     assert leader.stack.known_hosts == "key of the host"
     await manager.call("DELETE", f"{PATH}/follow")
     assert leader.stack.known_hosts == ""
-
-
-ALICE = Caller("alice", DEPLOY, ("shop",), "192.0.2.1")
-PROJECT = {"services": {"web": {"image": "web:1"}}}
-USER_CHANGES = {
-    "set": ("/variables", {"Set": {"DATA": "/etc"}}),
-    "import": ("/variables", {"Set": {"DATA": "/etc"}, "File": ".env"}),
-    "unset": ("/variables", {"Unset": ["DATA"]}),
-    "files": ("", {"Project": PROJECT, "Origin": {"Files": ["compose.yaml", "compose.override.yaml"]}}),
-    "image": ("", {"Project": PROJECT, "Images": {"web": {"Digest": f"sha256:{'1' * 64}"}}}),
-}
-
-
-async def post_as_alice(manager: Api, path: str, body: object = None) -> None:
-    status, response = await manager.call("POST", PATH + path, body, forwarded_headers(ALICE))
-    assert status < 300, response
 
 
 @pytest.mark.parametrize("change", USER_CHANGES)
