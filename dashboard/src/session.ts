@@ -34,13 +34,15 @@ async function confirmSession(): Promise<void> {
   try {
     await request(SESSION_PATH);
   } catch (error) {
-    if (isUnauthorized(error)) {
-      hasEndedSession = true;
-      loginNotice.value = "Your session has ended.";
-      requireLogin();
-    }
+    if (isUnauthorized(error)) showSessionEnd();
   }
   isConfirmingSession = false;
+}
+
+function showSessionEnd(): void {
+  hasEndedSession = true;
+  loginNotice.value = "Your session has ended.";
+  requireLogin();
 }
 
 function requireLogin(): void {
@@ -127,8 +129,9 @@ addEventListener("hashchange", () => {
   if (currentLocation.value.page === "enter") location.reload();
 });
 
-// Another tab has logged in or out. The reload discards this tab's data and connections.
-watchOtherTabs(() => {
+// After another tab's login, a reload discards this tab's data. After its logout, one could lose an unsaved token.
+watchOtherTabs((isLoggedIn) => {
+  if (!isLoggedIn) return showSessionEnd();
   session.value = undefined;
   location.reload();
 });

@@ -42,10 +42,10 @@ export function forgetToken(): void {
 }
 
 /** Calls `listener` when another tab has logged in or out, also while this page was in the browser's history. */
-export function watchOtherTabs(listener: () => void): void {
+export function watchOtherTabs(listener: (isLoggedIn: boolean) => void): void {
   const compare = (): void => {
     const stored = readStoredToken();
-    if (stored !== undefined && stored !== currentToken) listener();
+    if (stored !== undefined && stored !== currentToken) listener(stored !== "");
   };
   addEventListener("storage", ({ key }) => {
     if (key === STORAGE_KEY || key === null) compare();

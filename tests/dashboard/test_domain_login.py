@@ -147,3 +147,20 @@ def test_admin_keeps_the_replacement_of_their_own_token(
     log_in(page, new_token)
     until(lambda: count_sessions(shoald) == 1, "the new token has a session")
     expect(button(page, "Log out ann")).to_be_visible()
+
+
+def test_another_tab_that_forgets_the_session_first_does_not_lose_the_new_token(
+    visit: PageOpener, client: DomainClient, token: str
+) -> None:
+    page = visit(client.url)
+    log_in(page, token)
+    other = page.context.new_page()
+    other.goto(client.url)
+    expect(button(other, "Log out ann")).to_be_visible()
+    open_route(page, "users")
+    page.route("**/dashboard/session", lambda route: route.abort())  # so only the other tab notices the end
+    button(page, "Replace token of ann").click()
+    button(page, "Replace token").click()
+
+    expect(other.get_by_label("Access token")).to_be_visible()
+    expect(page.locator("main.login").get_by_role("dialog")).to_contain_text("This token is shown only once.")
