@@ -27,7 +27,7 @@ from worker.api.http import SKIP_AUDIT_KEY
 FAILURE_WINDOW = 60.0  # seconds
 MAX_FAILURES_PER_SOURCE = 10  # per window
 MAX_FAILURES = 300  # per window, of all sources; this bounds the table
-PROVIDER_FAILURE_PAUSE = 1.0  # seconds between a source's failed single sign-on and its next one
+PROVIDER_FAILURE_PAUSE = 1.0  # seconds by which the response to a failed single sign-on is delayed
 _IPV6_SOURCE_PREFIX = 64  # one subscriber has at least this network
 
 log = structlog.get_logger()
@@ -94,7 +94,10 @@ class FailedSignInLimit:
 
 
 class ProviderQueue:
-    """Lets each source redeem one code at a time, with a pause after a failure. Only the provider knows whether a code is valid."""
+    """Lets each source redeem one code at a time, and delays the response to a failure.
+
+    Only the provider knows whether a code is valid. The delay holds up no other code, which could expire behind a flood.
+    """
 
     def __init__(self) -> None:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # of sources with an open request
@@ -105,12 +108,13 @@ class ProviderQueue:
         async with http.interrupt_on_disconnect(request):
             await lock.acquire()
         try:
-            yield
+            try:
+                yield
+            finally:
+                lock.release()
         except ShoalError:
             await asyncio.sleep(PROVIDER_FAILURE_PAUSE)
             raise
-        finally:
-            lock.release()
 
 
 def _has_credential(request: web.Request) -> bool:

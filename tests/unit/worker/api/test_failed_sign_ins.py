@@ -1,7 +1,6 @@
 """Tests the limit on failed sign-ins at the dashboard's domain."""
 
 import asyncio
-from contextlib import suppress
 from unittest.mock import MagicMock
 
 import pytest
@@ -40,17 +39,32 @@ def test_addresses_of_one_ipv6_network_share_a_limit() -> None:
     assert source_of_address("192.0.2.1") != source_of_address("192.0.2.2")
 
 
-async def test_codes_of_one_source_wait_for_its_failures_but_others_do_not(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(failed_sign_ins, "PROVIDER_FAILURE_PAUSE", 0.01)
+async def test_codes_of_one_source_take_turns_but_others_do_not() -> None:
     queue = ProviderQueue()
     redeemed = []
 
     async def redeem(address: str, code: str) -> None:
-        with suppress(Unauthorized):
-            async with queue.take_turn(MagicMock(), address):
-                redeemed.append(code)
-                if code == "invalid":
-                    raise Unauthorized("the provider rejected the code")
+        async with queue.take_turn(MagicMock(), address):
+            redeemed.append(code)
+            await asyncio.sleep(0)
 
-    await asyncio.gather(redeem("192.0.2.1", "invalid"), redeem("192.0.2.1", "valid"), redeem("192.0.2.2", "other"))
-    assert redeemed == ["invalid", "other", "valid"]
+    await asyncio.gather(redeem("192.0.2.1", "first"), redeem("192.0.2.1", "second"), redeem("192.0.2.2", "other"))
+    assert redeemed == ["first", "other", "second"]
+
+
+async def test_valid_code_does_not_wait_for_the_pauses_of_failures(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failed_sign_ins, "PROVIDER_FAILURE_PAUSE", 3600)
+    queue = ProviderQueue()
+
+    async def fail() -> None:
+        async with queue.take_turn(MagicMock(), "192.0.2.1"):
+            raise Unauthorized("the provider rejected the code")
+
+    flood = [asyncio.create_task(fail()) for _ in range(20)]
+    await asyncio.sleep(0)
+    async with asyncio.timeout(10), queue.take_turn(MagicMock(), "192.0.2.1"):
+        assert not any(failure.done() for failure in flood)
+
+    for failure in flood:
+        failure.cancel()
+    await asyncio.wait(flood)
