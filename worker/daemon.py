@@ -191,7 +191,8 @@ class WorkerDaemon:
         web_log = Path(settings.web_log) if settings.web_log else None
         access_log = AccessLog(settings.state / "web.pipe", settings.root / ERROR_LOG_NAME, web_log)
         self._domain_gate = DomainGate(
-            lambda: UnauthenticatedEndpoints(self._users).dispatch, WebhookReceiver(manager).receive
+            lambda: UnauthenticatedEndpoints(self._users, proxy_port=settings.web_https_port).dispatch,
+            WebhookReceiver(manager).receive,
         )
         self._domain_listener = DomainListener(membership, manager, self._domain_gate)
         self._domain_relay = DomainRelay(self._domain_listener, PeerClient(membership, max_connections=0))

@@ -16,6 +16,7 @@ from tests.dashboard.browser import CHROMIUM_FLAGS, prepare_launcher
 from tests.dashboard.live_node import button, running_node
 from tests.harness.daemon import REPO, Daemon
 from tests.harness.dashboard_domain import HOSTNAME, dashboard_domain
+from tests.harness.wait import until
 
 HERE = Path(__file__).parent
 PORT = "3000"
@@ -77,7 +78,8 @@ def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -
 def test_oidc_sign_in_at_the_domain(browser: Browser, tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("a secret: 1%\n")
     flags = ("--oidc-issuer", ISSUER, "--oidc-secret", str(tmp_path / "secret"), "--oidc-groups", "team=view")
-    with running_node(*flags) as (shoald, _), _provider(shoald):
+    audit_log = tmp_path / "audit.log"
+    with running_node(*flags, "--audit-log", str(audit_log)) as (shoald, _), _provider(shoald):
         shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
         launcher = prepare_launcher(shoald.netns, tmp_path)
         with dashboard_domain(shoald, tmp_path) as client:
@@ -91,6 +93,7 @@ def test_oidc_sign_in_at_the_domain(browser: Browser, tmp_path: Path) -> None:
                 button(page, "Sign in with 127.0.0.1").click()
                 _approve(page, "ann")
                 expect(button(page, "Log out ann")).to_be_visible()
+                until(lambda: '"user":"ann"' in audit_log.read_text(), "the audit log names the user")
                 other = page.context.new_page()
                 other.goto(client.url)
                 expect(button(other, "Log out ann")).to_be_visible()

@@ -4,6 +4,7 @@ import http.client
 import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from urllib.parse import quote
@@ -122,9 +123,15 @@ def test_pages_of_other_origins_are_rejected(client: DomainClient, token: str, o
     assert page.headers["Cross-Origin-Opener-Policy"] == "same-origin"
 
 
-@pytest.mark.parametrize("redirect", [f"https://app.{HOSTNAME}/dashboard/", f"https://{HOSTNAME}:8443/dashboard/"])
-def test_code_that_was_sent_to_another_origin_is_rejected(client: DomainClient, redirect: str) -> None:
-    response = client.request("POST", SIGN_IN_PATH, {"code": "c", "verifier": "v", "nonce": "n", "redirect": redirect})
+@pytest.mark.parametrize(
+    ("receiver", "host_header"),
+    [(f"app.{HOSTNAME}", HOSTNAME), (f"{HOSTNAME}:8443", HOSTNAME), (f"{HOSTNAME}:8443", f"{HOSTNAME}:8443")],
+)
+def test_code_that_was_sent_to_another_origin_is_rejected(
+    client: DomainClient, receiver: str, host_header: str
+) -> None:
+    body = {"code": "c", "verifier": "v", "nonce": "n", "redirect": f"https://{receiver}/dashboard/"}
+    response = client.request("POST", SIGN_IN_PATH, body, headers={"Host": host_header})
     assert response.status == 403
     assert "only the dashboard can use single sign-on" in response.json()["message"]
 
@@ -175,6 +182,22 @@ def test_session_ends_with_its_streams(
     client.wait_until_served()
     assert client.request("GET", SESSION_PATH, token=session).status in REJECTED
     assert end is remove_user or list_sessions(shoald) == []
+
+
+def test_session_ends_when_it_changes_the_hostname(shoald: Daemon, client: DomainClient, token: str) -> None:
+    session = sign_in(client, token)
+    moved = replace(client, hostname="admin.example.com")
+    with suppress(ConnectionError):  # the old hostname's connections close immediately
+        assert client.request("POST", DOMAIN_PATH, {"Hostname": moved.hostname}, token=session).status == 204
+    moved.wait_until_served()
+    assert not client.is_served()
+    assert moved.request("GET", SESSION_PATH, token=session).status in REJECTED
+    later_session = sign_in(moved, token)
+
+    shoald.call_api(DOMAIN_PATH, "POST", body={"Hostname": HOSTNAME})
+    client.wait_until_served()
+    for ended in (session, later_session):
+        assert client.request("GET", SESSION_PATH, token=ended).status in REJECTED
 
 
 def test_session_survives_a_new_allow_list_and_a_restart(shoald: Daemon, client: DomainClient, token: str) -> None:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from common.api import http, unauthenticated
 from common.auth import caller, tickets
 from common.errors import Forbidden, Unavailable
+from common.model.dashboard_domain import DashboardDomain
 from common.protocol.users_api import SignInRequest
 from common.web import dashboard, origin_checks
 from common.web.dashboard import PREFIX, SESSION_PATH, SIGN_IN_PATH, TICKET_PATH
@@ -27,10 +28,14 @@ log = structlog.get_logger()
 
 
 class UnauthenticatedEndpoints:
-    """Serves the unauthenticated endpoints. Its middleware must run before authentication."""
+    """Serves the unauthenticated endpoints. Its middleware must run before authentication.
 
-    def __init__(self, users: UserAuthenticator, *, dashboard_enabled: bool = True) -> None:
+    `proxy_port` is the proxy's HTTPS port, at which browsers can also reach the dashboard's domain.
+    """
+
+    def __init__(self, users: UserAuthenticator, *, dashboard_enabled: bool = True, proxy_port: int = 443) -> None:
         self._users = users
+        self._proxy_port = proxy_port
         self._provider_queue = ProviderQueue()
         self._handlers = {("GET", SIGN_IN_PATH): self._get_provider, ("POST", SIGN_IN_PATH): self._sign_in}
         self._files: Mapping[str, bytes] = {}
@@ -104,16 +109,21 @@ class UnauthenticatedEndpoints:
         if visit is None:
             return http.json_response(await self._users.sign_in(replace(body, domain_id="")))
 
-        _check_dashboard_sign_in(request, body)
+        self._check_dashboard_sign_in(visit.domain, body)
         async with self._provider_queue.take_turn(request, visit.address):
-            return http.json_response(await self._users.sign_in(replace(body, domain_id=visit.domain.id)))
+            signed_in = await self._users.sign_in(replace(body, domain_id=visit.domain.id))
+        caller.set_caller(caller.Caller(signed_in.name, role="", address=visit.address))  # for the audit log
+        return http.json_response(signed_in)
 
+    def _check_dashboard_sign_in(self, domain: DashboardDomain, body: SignInRequest) -> None:
+        """Reject a code that the provider sent elsewhere. It may allow redirects to other ports or subdomains, which services control.
 
-def _check_dashboard_sign_in(request: web.Request, body: SignInRequest) -> None:
-    """Reject a code that the provider sent elsewhere. It may allow redirects to other ports or subdomains, which services control."""
-    page = f"https://{request.host}{PREFIX}/"
-    if body.csr or body.redirect not in (page, f"{page}index.html"):
-        raise Forbidden(f"only the dashboard can use single sign-on at this domain: open {page}")
+        The Host header is no evidence of the page's port, because whoever received the code can choose it.
+        """
+        page = body.redirect.removesuffix("index.html")
+        own_pages = (f"{domain.url}{PREFIX}/", f"{domain.url}:{self._proxy_port}{PREFIX}/")
+        if body.csr or page not in own_pages:
+            raise Forbidden(f"only the dashboard can use single sign-on at this domain: open {domain.url}")
 
 
 def _name_user_in_audit_log(request: web.Request, auth: AuthenticatedUser) -> None:
