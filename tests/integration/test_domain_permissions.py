@@ -1,4 +1,4 @@
-"""Replays every API route at the dashboard's domain, as each role and as nobody, against the documented permissions.
+"""Replays every API route at the dashboard's domain, as each role and as nobody, against tests/harness/role_routes.py.
 
 The dashboard can request only these routes, so the replay includes any request that is added to it. test_roles_docker.py checks that
 the route policy lists every route.
@@ -19,9 +19,10 @@ from common.protocol import users_api
 from common.web.dashboard import SESSION_PATH, SIGN_IN_PATH, TICKET_PATH
 from manager.api.routes import routes as manager_routes
 from tests.dashboard.form_actions import CLOSED_PORT, CLUSTER, FORM_ACTIONS, REPOSITORY
-from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.daemon import Daemon, daemon
 from tests.harness.dashboard_domain import DOMAIN_PATH, DomainClient, dashboard_domain
 from tests.harness.images import busybox_archive
+from tests.harness.role_routes import is_meant_for_role
 from tests.harness.wait import until
 from worker.api.public_endpoints import UnauthenticatedEndpoints
 
@@ -104,15 +105,13 @@ def kind_of_parameter(route: str) -> str:
     return prefix.rpartition("/")[2] if has_parameter else ""
 
 
-def read_documented_routes(role: str) -> set[str]:
-    rows = re.findall(r"^\| ([a-z, ]+) \| (`.*) \|$", (REPO / "docs/internals/endpoints.md").read_text(), re.MULTILINE)
-    return {route for roles, routes in rows if role in roles.split(", ") for route in re.findall("`(.*?)`", routes)}
+def list_role_routes(role: str) -> list[str]:
+    return [route for route in ROUTES if is_meant_for_role(route, role)]
 
 
 def list_stack_routes() -> list[str]:
     """Return the deploy role's routes that name an object of a stack."""
-    documented = read_documented_routes(DEPLOY)
-    return [route for route in ROUTES if route in documented and kind_of_parameter(route) not in ("", *OTHER_KINDS)]
+    return [route for route in list_role_routes(DEPLOY) if kind_of_parameter(route) not in ("", *OTHER_KINDS)]
 
 
 def list_internal_routes() -> list[str]:
@@ -173,16 +172,15 @@ def check_nobody_gets_anything(site: Site) -> None:
     assert site.client.request("GET", SIGN_IN_PATH).json() == {"address": "", "name": ""}
 
 
-def check_role_gets_documented_routes(site: Site, role: str) -> None:
-    documented = read_documented_routes(role)
-    assert "GET /_ping" in documented
+def check_role_gets_only_its_routes(site: Site, role: str) -> None:
+    allowed = list_role_routes(role)
     for route in ROUTES:
         replies = [site.replay(site.sessions[role], route)]
         if route.startswith("GET"):
             replies.append(site.replay_with_ticket(site.sessions[role], route))
         for reply in replies:
             assert reply.status not in (401, 429), (role, route, reply)
-            assert is_denied_to_role(reply, role, route) == (route not in documented), (role, route, reply)
+            assert is_denied_to_role(reply, role, route) == (route not in allowed), (role, route, reply)
             assert role != DEPLOY or "blog" not in reply.text, (route, reply)
 
 
@@ -191,12 +189,15 @@ def check_internal_routes_are_unreachable(site: Site) -> None:
         for route in list_internal_routes():
             reply = site.replay(session, route)
             assert reply.status in (403, 404, 405), (role, route, reply)
+            if role != ADMIN:  # the daemon forwards every path below /services to its manager
+                reply = site.replay(session, route.replace(" /", " /services/%2e%2e/", 1))
+                assert reply.status in (403, 404, 405), (role, route, reply)
 
 
 def check_viewer_reads_no_values(site: Site) -> None:
     objects = site.name_objects("blog")
     assert PRIVATE_VALUE in site.replay(site.sessions[ADMIN], "GET /services/{id}", objects["services"]).text
-    for route in sorted(read_documented_routes(VIEW)):
+    for route in list_role_routes(VIEW):
         if route.startswith("GET"):
             reply = site.replay(site.sessions[VIEW], route, objects.get(kind_of_parameter(route), "missing"))
             assert PRIVATE_VALUE not in reply.text, route
@@ -236,10 +237,10 @@ def check_admin_gets_every_route(site: Site) -> None:
             assert "internal error" not in reply.text, (route, reply)
 
 
-def test_every_route_enforces_the_documented_permissions(site: Site) -> None:
+def test_every_route_enforces_the_roles(site: Site) -> None:
     check_nobody_gets_anything(site)
     for role in (DEPLOY, VIEW, METRICS):
-        check_role_gets_documented_routes(site, role)
+        check_role_gets_only_its_routes(site, role)
     check_internal_routes_are_unreachable(site)
     check_viewer_reads_no_values(site)
     check_foreign_stack_seems_missing(site)
