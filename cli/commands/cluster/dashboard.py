@@ -88,11 +88,12 @@ def status(session: CliSession) -> None:
         return
 
     echo(f"URL: {domain['URL']}")
-    if "State" not in domain:  # only admins see the rest
+    state = domain.get("State")
+    if state is None:  # only admins see the rest
         return
-    echo(f"State: {domain['State']}")
-    echo(f"Allow: {', '.join(domain['Allow']) or 'any address'}")
-    if certificate := domain["Certificate"]:
+    echo(f"State: {state}")
+    echo(f"Allow: {', '.join(domain.get('Allow', ())) or 'any address'}")
+    if certificate := domain.get("Certificate"):
         echo(f"Certificate: from {certificate['Issuer']}, valid until {certificate['Until']}")
     _report_problems(domain)
 
