@@ -55,11 +55,7 @@ def is_job_due(job: str, node: NodeHistory) -> bool:
     """Return whether a command without files may run the finished job again."""
     if job not in node.enabled:
         return False
-    main_project = list_main_project(job, node)
-    if main_project and node.command.is_start_without_files:
-        return True
-    has_main_server = bool(main_project & node.enabled - {job})  # it counts even while it is stopped
-    return has_main_server or has_running_project(job, node)
+    return bool(list_main_project(job, node)) or has_running_project(job, node)
 
 
 def _list_deploys(node: NodeHistory, stack: str) -> dict[str, Deploy]:

@@ -7,8 +7,7 @@ while it ran. Such a job runs again only in these cases:
 2. The command's files enable it.
 3. The command has no files, the last deploy of the job's project enabled it, and that project has a running service.
    A service that the command starts counts as running, and so does an enabled one that has a published port or a route.
-   To start or restart a stack is to request its main project, so that needs no running service. In a deploy, an enabled service
-   of the main project also counts as running if it has failed or was stopped while it ran, because the deploy may be its fix.
+   A command for a stack is a request for its main project, so that project needs no running service.
 4. A named or enabled service needs it, directly or through other services.
 
 Any other service starts as the command requests, with one exception:
@@ -98,11 +97,11 @@ def find_skipped_jobs(request: RerunRequest, services: Sequence[ServiceRunFacts]
 def _find_enabled_in_running_projects(request: RerunRequest, services: Sequence[ServiceRunFacts]) -> frozenset[str]:
     running = {service.key for service in services if _counts_as_running(request, service)}
     enabled = (service for service in services if service.was_enabled)
-    return frozenset(service.key for service in enabled if _is_project_active(request, service, running))
+    return frozenset(service.key for service in enabled if _is_project_active(service, running))
 
 
-def _is_project_active(request: RerunRequest, service: ServiceRunFacts, running: set[str]) -> bool:
-    if service.is_in_main_project and not request.is_deploy:
+def _is_project_active(service: ServiceRunFacts, running: set[str]) -> bool:
+    if service.is_in_main_project:
         return True
     if service.project is None:
         return bool(running)
@@ -111,8 +110,6 @@ def _is_project_active(request: RerunRequest, service: ServiceRunFacts, running:
 
 def _counts_as_running(request: RerunRequest, service: ServiceRunFacts) -> bool:
     if service.state is RunState.RUNNING:
-        return True
-    if service.is_in_main_project and service.was_enabled and service.state is not RunState.FINISHED:
         return True
     if service.key not in request.covered:
         return False

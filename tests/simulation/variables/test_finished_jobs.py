@@ -110,12 +110,12 @@ def test_stopped_stack_starts_with_the_jobs_of_its_servers_project(shop: Checkou
     assert list_started(shop, "compose -p shop start") == {"web", "migrate", "warm"}
 
 
-def test_stack_of_one_job_reruns_it_on_restart_but_not_for_a_variable(laptop: Checkout) -> None:
+def test_stack_of_one_job_reruns_it_on_restart_and_for_a_variable(laptop: Checkout) -> None:
     laptop.write({"compose.yaml": f"services: {{report: {{image: migrate, {KEY}}}}}"})
     laptop.shoal("env set KEY=first")
     run(laptop, "up -d")
     assert list_started(laptop, "compose -p shop restart") == {"report"}
-    assert list_started(laptop, "env set KEY=second --apply") == set()
+    assert list_started(laptop, "env set KEY=second --apply") == {"report"}
     assert list_started(laptop, "compose -p shop start") == {"report"}
 
 
