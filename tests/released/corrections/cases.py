@@ -4,6 +4,14 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from tests.released.corrections.build_platforms import build_for_declared_platform, deploy_after_drain
+from tests.released.corrections.dns_settings import repeat_dns_provider
+from tests.released.corrections.failovers import (
+    choose_replica_of_dead_workers,
+    kill_primary_with_idle_reader,
+    make_primary_read_only,
+    schedule_backup_to_directory,
+    shut_down_only_manager,
+)
 from tests.released.corrections.host_firewall import (
     reload_firewall_with_other_root,
     route_through_laptop,
@@ -11,14 +19,24 @@ from tests.released.corrections.host_firewall import (
 )
 from tests.released.corrections.host_items import deploy_site_of_one_node
 from tests.released.corrections.loopback_logs import deploy_log_senders
-from tests.released.corrections.published_ports import connect_over_ipv6, restart_host_process
+from tests.released.corrections.low_disk import CACHE_FLAGS, drain_into_reserve, fill_disk_with_cached_image
+from tests.released.corrections.published_ports import (
+    connect_over_ipv6,
+    restart_after_host_process,
+    restart_host_process,
+)
 from tests.released.corrections.removed_nodes import (
     remove_database_node,
     remove_node_with_image,
     remove_node_with_project_files,
 )
 from tests.released.corrections.restores import list_backups_after_move, restore_into_reserve
-from tests.released.corrections.silent_nodes import cut_off_scheduled_run, cut_off_site, report_dead_workers
+from tests.released.corrections.silent_nodes import (
+    count_dead_workers,
+    cut_off_scheduled_run,
+    cut_off_site,
+    report_dead_workers,
+)
 from tests.released.freeze import DIRECTORY
 from tests.released.node import Node
 
@@ -71,6 +89,7 @@ CORRECTIONS = {
     "split-file": Correction("Moved services", wrong="removed", right="deployed"),
     "renamed-file": Correction("Renamed default files", wrong="removed", right="deployed"),
     "applied-job": Correction("Jobs in other changes", wrong="run run", right="run"),
+    "optional-job": Correction("Jobs in other changes", "run run", "run", is_development=True),
     "canceled-job": Correction("Canceled jobs", wrong="running", right="stopped"),
     "second-file-job": Correction("Projects of only jobs", wrong="run run", right="run"),
     "docker-socket": Correction("Docker's socket", "directory", "socket", scenario=_run_script_without_docker),
@@ -97,4 +116,26 @@ CORRECTIONS = {
     "arm-key": Correction("Declared platforms", "amd64", "arm64", scenario=build_for_declared_platform, workers=1),
     "arm-move": Correction("Platforms of builds", "amd64", "arm64", scenario=deploy_after_drain, workers=1),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
+    "ready-nodes": Correction("Count of ready nodes", "3 ready", "1 ready", scenario=count_dead_workers, workers=2),
+    "chosen-replica": Correction(
+        "Choice during a wait", "refused", "failed over", scenario=choose_replica_of_dead_workers, workers=2
+    ),
+    "manager-reboot": Correction(
+        "Reboots of the only manager", "stopped", "running", scenario=shut_down_only_manager, workers=1
+    ),
+    "idle-reader": Correction("Idle readers", "down", "failed over", scenario=kill_primary_with_idle_reader, workers=1),
+    "read-only-disk": Correction("Read-only disks", "down", "failed over", scenario=make_primary_read_only, workers=1),
+    "directory-backup": Correction(
+        "Scheduled backups to a directory", "missing", "found", scenario=schedule_backup_to_directory, workers=1
+    ),
+    "full-drain": Correction("Drains and the reserve", "filled", "waits", scenario=drain_into_reserve, workers=1),
+    "full-cache": Correction("Cached images", "full", "freed", scenario=fill_disk_with_cached_image, flags=CACHE_FLAGS),
+    "freed-port": Correction("Restart after a port conflict", "fails", "succeeds", scenario=restart_after_host_process),
+    "dns-token": Correction("Repeated DNS provider", "erased", "kept", scenario=repeat_dns_provider),
+    "changed-alias": Correction("Changed aliases", wrong="restarted", right="kept"),
+    "rollback-name": Correction("Private names", wrong="visible", right="hidden"),
+    "generated-name": Correction("Generated names", wrong="shared", right="exclusive"),
+    "name-case": Correction("Names in another case", wrong="shared", right="exclusive"),
+    "named-file-job": Correction("Jobs of named files", wrong="run run", right="run"),
+    "server-sidecar": Correction("Sidecars on servers", wrong="stopped", right="running"),
 }

@@ -85,3 +85,10 @@ write_site() {
     echo "$1" >site/code
     commit
 }
+
+# ownership_of NAME: whether the stack reports resolves the name to one address, or to several.
+ownership_of() {
+    local count
+    count=$(shoal exec reports_web sh -c "sleep 3; nslookup -type=a $1. | grep -c ^Name:") || return
+    if [ "$count" = 1 ]; then echo exclusive; else echo shared; fi
+}

@@ -3,10 +3,12 @@
 from ipaddress import ip_address, ip_network
 
 from common.model.network import IPV6_RELAY_LABEL
+from examples.lab.layout import LabError
 from tests.harness.services import IMAGE, SLEEP
 from tests.released.node import Node
 
 INGRESS_SUBNET = "10.60.0.0/24"
+_LISTEN = "busybox httpd -f -p 2222 -h /tmp >/dev/null 2>&1 & echo $! >/tmp/listener"
 SERVE_PEER = r"""
 mkdir -p /www/cgi-bin
 printf '%s\n' '#!/bin/sh' echo 'echo $REMOTE_ADDR' >/www/cgi-bin/peer
@@ -19,12 +21,11 @@ def restart_host_process(node: Node, name: str) -> str:
     """Return whether a host process can listen again on a published port that it has left for a moment."""
     cluster = node.lab.cluster
     host = node.lab.hosts[0]
-    listen = "busybox httpd -f -p 2222 -h /tmp >/dev/null 2>&1 & echo $! >/tmp/listener"
 
     def read_conflict() -> str:
         return cluster.ask("node", "inspect", "--format", "{{.Status.Message}}", "self")
 
-    host.run("sh", "-c", listen)
+    host.run("sh", "-c", _LISTEN)
     cluster.until(lambda: host.run("ss", "-Hltn", "sport = 2222"), "the process listens")
     cluster.ask("service", "create", "--detach", "--name", name, "--publish", "2222:80", IMAGE, *SLEEP)
     cluster.until(lambda: "is in use" in read_conflict(), "the node sees the process")
@@ -47,3 +48,21 @@ def connect_over_ipv6(node: Node, name: str) -> str:
     cluster.until(lambda: node.lab.outside(*query).strip(), "the task responds", timeout=60)
     client = ip_address(node.lab.outside(*query).strip("[]\r\n").removeprefix("::ffff:"))
     return "neighbor" if client in ip_network(INGRESS_SUBNET) else "outside"
+
+
+def restart_after_host_process(node: Node, name: str) -> str:
+    """Return whether `restart` succeeds once the host process that kept a `mode=host` task from starting has exited."""
+    cluster = node.lab.cluster
+    host = node.lab.hosts[0]
+    host.run("sh", "-c", _LISTEN)
+    cluster.until(lambda: host.run("ss", "-Hltn", "sport = 2222"), "the process listens")
+    port = "published=2222,target=80,mode=host"
+    cluster.ask("service", "create", "--detach", "--name", name, "--publish", port, IMAGE, *SLEEP)
+    cluster.until(lambda: "Failed" in host.shoal("service", "ps", name), "a task has failed")
+
+    host.run("sh", "-c", "kill $(cat /tmp/listener)")
+    try:
+        host.shoal("restart", name)
+    except LabError as error:
+        return "fails" if "port is already allocated" in str(error) else str(error)
+    return "succeeds"

@@ -1,7 +1,7 @@
 """Provides the scenarios in which workers stop responding. Their clients and daemons have the same version."""
 
 from examples.lab.layout import LabError
-from tests.harness.lab import service_containers
+from tests.harness.lab import call_host_api, service_containers
 from tests.harness.services import IMAGE, SLEEP
 from tests.released.node import Node
 
@@ -42,6 +42,13 @@ def _cut_off_worker(node: Node, service: str) -> str:
     return "running" if has_survived() and service_containers(worker, service) else "stopped"
 
 
+def kill_workers(node: Node) -> None:
+    cluster = node.lab.cluster
+    node.lab.each(lambda host: host.kill(), node.lab.workers)
+    marks = ("node", "inspect", "--format", "{{.Status.Message}}", "worker1")
+    cluster.until(lambda: cluster.ask(*marks).strip(), "the manager notices the silence", timeout=60)
+
+
 def report_dead_workers(node: Node, name: str) -> str:
     cluster = node.lab.cluster
     manager = node.lab.hosts[0]
@@ -49,11 +56,15 @@ def report_dead_workers(node: Node, name: str) -> str:
     cluster.ask("service", "create", "--detach", "--name", f"{name}_web", "--label", label, *ON_WORKER, IMAGE, *SLEEP)
     cluster.until_running(f"{name}_web", 1)
 
-    node.lab.each(lambda host: host.kill(), node.lab.workers)
-    marks = ("node", "inspect", "--format", "{{.Status.Message}}", "worker1")
-    cluster.until(lambda: cluster.ask(*marks).strip(), "the manager notices the silence", timeout=60)
+    kill_workers(node)
     try:
         manager.shoal("status", name)
     except LabError as error:
         return "problem" if "worker1" in str(error) else str(error)
     return "working"
+
+
+def count_dead_workers(node: Node, name: str) -> str:
+    kill_workers(node)
+    report = call_host_api(node.lab.hosts[0], "/shoal/v1/cluster/status")
+    return f"{report['Cluster']['ReadyNodes']} ready"
