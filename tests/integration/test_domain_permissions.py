@@ -6,6 +6,7 @@ the route policy lists every route.
 
 import re
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import MagicMock
@@ -13,7 +14,7 @@ from urllib.parse import quote
 
 import pytest
 
-from common.auth.caller import ADMIN, DEPLOY, METRICS, ROLES, VIEW
+from common.auth.caller import ADMIN, DEPLOY, ROLES, VIEW
 from common.auth.route_policy import RESTRICTED_ROLES, ROUTE_POLICY
 from common.protocol import users_api
 from common.web.dashboard import SESSION_PATH, SIGN_IN_PATH, TICKET_PATH
@@ -238,10 +239,13 @@ def check_admin_gets_every_route(site: Site) -> None:
 
 
 def test_every_route_enforces_the_roles(site: Site) -> None:
-    check_nobody_gets_anything(site)
-    for role in (DEPLOY, VIEW, METRICS):
-        check_role_gets_only_its_routes(site, role)
-    check_internal_routes_are_unreachable(site)
+    with ThreadPoolExecutor() as pool:  # these send thousands of requests, none of which has an effect
+        checks = [pool.submit(check_role_gets_only_its_routes, site, role) for role in RESTRICTED_ROLES]
+        checks.append(pool.submit(check_nobody_gets_anything, site))
+        checks.append(pool.submit(check_internal_routes_are_unreachable, site))
+    for check in checks:
+        check.result()
+
     check_viewer_reads_no_values(site)
     check_foreign_stack_seems_missing(site)
 
