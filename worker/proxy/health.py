@@ -5,7 +5,6 @@ worker/agent/status/node_health.py decides the state. It is the only entry of a 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from enum import StrEnum
@@ -14,9 +13,9 @@ from pathlib import Path
 import structlog
 
 from common.errors import Unavailable
-from common.fs.durable import ensure_private_dir, write_file_atomically
 from worker.proxy.layout import HEALTH_KEY, HEALTH_MAP, HEALTH_PORT_FILE
 from worker.proxy.process import HAProxyProcesses
+from worker.proxy.saved_setting import SavedSetting
 
 log = structlog.get_logger()
 
@@ -37,18 +36,17 @@ class ProxyHealth:
 
     def __init__(self, processes: HAProxyProcesses, directory: Path, on_change: Callable[[], None]) -> None:
         self._processes = processes
-        self._port_file = directory / HEALTH_PORT_FILE
         self._on_change = on_change
         self._state = NodeHealth.OK
         self._sent: tuple[int, NodeHealth] | None = None  # with the PID that received it
-        self._saved_port = 0
+        self._saved_port = SavedSetting(directory / HEALTH_PORT_FILE, "0")
         self.port = 0
         self.error = ""
 
     def load(self) -> None:
         """Read the port and the state that a previous daemon left."""
-        with suppress(OSError, ValueError):
-            self.port = self._saved_port = int(self._port_file.read_bytes())
+        with suppress(ValueError):
+            self.port = int(self._saved_port.load())
         with suppress(ValueError):
             self._state = NodeHealth(self._processes.read_file(HEALTH_MAP).decode().removeprefix(HEALTH_KEY).strip())
 
@@ -59,19 +57,7 @@ class ProxyHealth:
         self._state = state
 
     async def save_port(self) -> None:
-        port = self.port
-        if port == self._saved_port:
-            return
-        try:
-            await asyncio.to_thread(self._write_port, port)
-        except OSError as error:
-            log.error("failed to save the health port", error=str(error))
-        else:
-            self._saved_port = port
-
-    def _write_port(self, port: int) -> None:
-        ensure_private_dir(self._port_file.parent)
-        write_file_atomically(self._port_file, str(port).encode())
+        await self._saved_port.save(str(self.port))
 
     async def publish_state(self) -> bool:
         """Pass the state to the active process and to its successors. Return False if the former has not received it."""

@@ -25,6 +25,7 @@ PAGES_DIR, CLIENT_CAS_DIR = "pages", "client-cas"
 CRT_LIST_FILE = f"{CERTIFICATES_DIR}/list"
 LOCAL_CA_FILE = "authority.pem"  # in the persistent directory, which HAProxy cannot read
 HEALTH_PORT_FILE = "health-port"  # likewise
+DASHBOARD_HOSTNAME_FILE = "dashboard-hostname"  # likewise
 NOTABLE_REQUESTS_FILE = "requests.json"  # likewise
 
 

@@ -28,16 +28,15 @@ from worker.proxy import isolation
 from worker.proxy.accesslog import AccessLog
 from worker.proxy.dashboard_socket import ConnectionCallback, DashboardSocket
 from worker.proxy.failures.monitor import RequestFailureMonitor
-from worker.proxy.frontends import DASHBOARD_BACKEND
 from worker.proxy.health import ProxyHealth
 from worker.proxy.history.counters import RouteRequestCounters
 from worker.proxy.history.notable import NotableRequestLog
-from worker.proxy.hot_update import parse_haproxy_map
-from worker.proxy.layout import BACKENDS_FILE, NOTABLE_REQUESTS_FILE, PASSTHROUGH_MAP
+from worker.proxy.layout import BACKENDS_FILE, DASHBOARD_HOSTNAME_FILE, NOTABLE_REQUESTS_FILE
 from worker.proxy.loader import ProxyConfigLoader, log_new_route_errors
 from worker.proxy.log_records import RequestRecord
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only
 from worker.proxy.process import HAProxyProcesses
+from worker.proxy.saved_setting import SavedSetting
 from worker.proxy.servers import ProxyServers
 from worker.proxy.sites import ProxySite, TaskWeights, find_held_sites, find_preferred_addresses
 from worker.proxy.spare_backends import HAProxyBackendAllocator
@@ -132,6 +131,7 @@ class WebProxy:
         self.health = ProxyHealth(self.processes, ca_dir, self._changed.set)
         self._dashboard_socket = DashboardSocket(self.processes, on_dashboard_connection)
         self._dashboard_hostname = ""
+        self._saved_dashboard_hostname = SavedSetting(ca_dir / DASHBOARD_HOSTNAME_FILE)
         self._servers = ProxyServers(self.processes)
         self._backends = HAProxyBackendAllocator(self.processes.read_json_table(BACKENDS_FILE))
         self._assigned: tuple[list[ServiceEndpoint], ProxyInputs | None] | None = None
@@ -185,6 +185,7 @@ class WebProxy:
     async def start_up(self) -> None:
         """Adopt the process, sockets and server state of a previous daemon."""
         self.health.load()
+        self._dashboard_hostname = self._dashboard_hostname or self._saved_dashboard_hostname.load()
         await self.notable_requests.load()
         try:
             await self.processes.adopt_running()
@@ -192,15 +193,10 @@ class WebProxy:
                 self._sockets.adopt(self.processes.pid)
                 self._servers.adopt()
                 self.loader.adopt()
-                self._dashboard_hostname = self._read_dashboard_hostname()
                 await self.counters.adopt()
         except Exception as error:  # noqa: BLE001 (the daemon must start, whatever state the proxy is in)
             log.warning("failed to adopt the running HAProxy, restarting it", error=str(error))
             self.processes.drain_active()
-
-    def _read_dashboard_hostname(self) -> str:
-        backends = parse_haproxy_map(self.processes.read_file(PASSTHROUGH_MAP))
-        return next((host for host, backend in backends.items() if backend == DASHBOARD_BACKEND), "")
 
     async def run(self) -> None:
         """Keep HAProxy running and its ports bound. Failures are retried with backoff and never propagate."""
@@ -275,6 +271,7 @@ class WebProxy:
     async def _reconcile(self, desired: DesiredProxyState) -> None:
         self._reconcile_delay = _RETRY_DELAY
         await self.health.save_port()
+        await self._saved_dashboard_hostname.save(desired.dashboard_hostname)
         self._network.set_serves_dashboard(bool(desired.dashboard_hostname))
         if not desired.has_hostnames and not self.health.port:
             if desired.inputs is not None or not self.processes.pid:
@@ -343,7 +340,7 @@ class WebProxy:
     async def _sync_routes(self, desired: DesiredProxyState, version: HAProxyVersion, in_sync: bool) -> None:
         if desired.inputs is None and self.processes.pid:
             return  # keep the existing configuration until a manager responds
-        inputs = desired.inputs or ProxyInputs()
+        inputs = desired.inputs or ProxyInputs(settings=WebSettings(dashboard_hostname=desired.dashboard_hostname))
         plan = self._build_plan(desired, inputs, version)
         await self.loader.apply(plan, inputs, self._servers.slots, has_current_servers=in_sync)
 
