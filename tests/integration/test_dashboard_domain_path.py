@@ -192,6 +192,22 @@ def test_idle_connection_is_closed_but_an_authenticated_one_stays(
         read_until(events, b"later")
 
 
+def test_daemon_does_not_buffer_megabytes_of_anonymous_headers(client: DomainClient) -> None:
+    headers = {f"X-{number}": "a" * 30_000 for number in range(40)}
+    with pytest.raises((ConnectionError, ssl.SSLError)):
+        client.request("GET", "/", headers=headers)
+
+
+@pytest.mark.parametrize("is_chunked", [False, True])
+def test_anonymous_visitor_gets_the_response_to_a_large_body(client: DomainClient, is_chunked: bool) -> None:
+    body = bytes(2 << 20)
+    headers = {}
+    if is_chunked:
+        body = b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body)
+        headers = {"Transfer-Encoding": "chunked"}
+    assert client.request("POST", "/hooks/shop", body, headers=headers).status == 401
+
+
 def test_interrupted_connections_leave_no_sockets(shoald: Daemon, client: DomainClient, token: str) -> None:
     def count_descriptors() -> int:
         assert shoald.process is not None

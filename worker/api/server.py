@@ -28,6 +28,7 @@ from worker.api.access.audit import AuditLog
 from worker.api.access.auth import authenticate_unix_peer
 from worker.api.domain.failed_sign_ins import FailedSignInLimit
 from worker.api.domain.gate import DomainGate, add_domain_headers
+from worker.api.domain.visit import lift_read_limit
 from worker.api.transport.connections import ConnectionLimitRunner
 from worker.api.transport.tls import ApiTls
 from worker.api.versions.negotiation import MAX_API_VERSION
@@ -55,6 +56,8 @@ def create_api_app(
         app.middlewares.append(public_endpoints)
         app.on_response_prepare.append(dashboard.add_security_headers)
     app.middlewares.extend([origin_checks.reject_cross_origin, authenticate, unauthenticated.exempt_from_auth_timeout])
+    if domain_gate is not None:
+        app.middlewares.append(lift_read_limit)
     app.middlewares.insert(0, FailedSignInLimit().limit_failures)
     if audit is not None:
         app.middlewares.insert(0, audit.record_request)

@@ -13,7 +13,7 @@ from common.errors import Forbidden, NotFound, Unauthorized, Unavailable
 from common.protocol.domain_listener import DomainListenerConfig
 from common.web import dashboard
 from worker.api.domain.addresses import Networks, find_forwarded_address, is_in_networks, parse_networks
-from worker.api.domain.visit import DomainVisit, find_domain_visit
+from worker.api.domain.visit import DomainVisit, allow_body, find_domain_visit
 
 HSTS = "max-age=31536000"  # without includeSubDomains, because those belong to the stacks
 
@@ -51,6 +51,7 @@ class DomainGate:
         if visit is None:
             return await handler(request)
 
+        allow_body(request, request.content_length or 0)
         address = self._find_address(request)
         request[http.FORWARDED_ADDRESS] = address
         if not _has_domain_as_host(request, visit):

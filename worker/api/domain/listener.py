@@ -26,6 +26,7 @@ from common.protocol.domain_listener import DOMAIN_LISTENER_PATH, DomainListener
 from common.protocol.users_api import USERS_SYNC_PATH
 from worker.api.domain.connections import VisitorConnections, max_visitor_connections
 from worker.api.domain.gate import DomainGate
+from worker.api.domain.read_limit import LimitedStream, ReadLimit
 from worker.api.domain.visit import DomainPeerName
 from worker.api.transport.tunnel_stream import CHUNK_SIZE, ClientTunnelStream, LocalTunnelStream, relay_streams
 from worker.membership.manager_api import LocalManagerClient
@@ -93,13 +94,14 @@ class DomainListener:
             raise ConnectionRefusedError("this node does not serve the dashboard's domain")
 
         async with self._connections.hold(address):
+            read_limit = ReadLimit()
             relay_end, server_end = socket.socketpair()
-            visitor_socket = _VisitorSocket(server_end, DomainPeerName(address, domain))
+            visitor_socket = _VisitorSocket(server_end, DomainPeerName(address, domain, read_limit))
             handshake = asyncio.create_task(_accept_tls(runner, visitor_socket, tls))
             try:
                 streams = await asyncio.open_unix_connection(sock=relay_end, limit=CHUNK_SIZE)
                 with closing(LocalTunnelStream(*streams)) as server:
-                    await relay_streams(client, server)
+                    await relay_streams(LimitedStream(client, read_limit), server)
             finally:
                 await handshake  # it has ended, or fails now that the other end is closed
 

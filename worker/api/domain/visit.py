@@ -6,8 +6,9 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from common.api.http import client_address
+from common.api.http import Handler, client_address
 from common.model.dashboard_domain import DashboardDomain
+from worker.api.domain.read_limit import ReadLimit
 
 
 class DomainVisit(NamedTuple):
@@ -22,6 +23,7 @@ class DomainPeerName(NamedTuple):
 
     address: str
     domain: DashboardDomain
+    read_limit: ReadLimit
 
 
 def find_domain_visit(request: web.BaseRequest) -> DomainVisit | None:
@@ -30,3 +32,19 @@ def find_domain_visit(request: web.BaseRequest) -> DomainVisit | None:
     if not isinstance(peer, DomainPeerName):
         return None
     return DomainVisit(peer.domain, client_address(request))
+
+
+def allow_body(request: web.BaseRequest, size: int) -> None:
+    """Exempt `size` bytes of a body from the limit for anonymous visitors."""
+    peer: object = request.protocol.peername
+    if isinstance(peer, DomainPeerName):
+        peer.read_limit.allow_body(size)
+
+
+@web.middleware
+async def lift_read_limit(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """End the limit for anonymous visitors on this connection. Install this after authentication."""
+    peer: object = request.protocol.peername
+    if isinstance(peer, DomainPeerName):
+        peer.read_limit.lift()
+    return await handler(request)

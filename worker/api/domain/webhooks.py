@@ -18,6 +18,7 @@ from common.api import http, unauthenticated
 from common.errors import InvalidArgument, TooLarge, Unauthorized, Unavailable
 from common.protocol.webhook_api import WEBHOOK_CALL_PATH, WEBHOOK_SECRET_PATH
 from common.web.dashboard import WEBHOOK_PATH_PREFIX
+from worker.api.domain.visit import allow_body
 from worker.api.http import SKIP_AUDIT_KEY
 from worker.membership.manager_api import LocalManagerClient
 
@@ -72,6 +73,8 @@ async def _sign_body(request: web.Request, secret: bytes) -> str:
                 size += len(chunk)
                 _check_body_size(size)
                 signature.update(chunk)
+                if request.content_length is None:
+                    allow_body(request, len(chunk))
     except TimeoutError:
         raise InvalidArgument("timed out reading the body of the webhook's call") from None
     return signature.hexdigest()
