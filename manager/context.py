@@ -16,6 +16,7 @@ from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, Store, StoreView
 from manager.store.retry import commit_with_retry
 from manager.validation.confinement import authorize_changes
+from manager.validation.dashboard_domain import with_proxy_port_guard
 from manager.validation.operations import check_operations_undisturbed
 from manager.validation.preview_records import with_preview_records
 from manager.web_dns import HostnameChecker
@@ -75,6 +76,7 @@ class Context:
             check_operations_undisturbed(view, changes)
             check_no_second_data_store_starts(view, changes)
             changes = with_preview_records(view, changes)
+            changes = with_proxy_port_guard(view, changes)
             results[:] = [result]
             return record_unapproved_changes(view, changes, caller.current_caller())
 

@@ -9,13 +9,15 @@ from itertools import chain
 from typing import NamedTuple
 
 from common.errors import Conflict, InvalidArgument
-from common.model import Node, Service, ServiceSpec, Task
+from common.model import Cluster, Node, Service, ServiceSpec, Task
 from common.model.feature_gates import DASHBOARD_DOMAIN
 from common.notation.web import normalize_hostname
 from common.web.service_routes import explicit_web_routes, is_private_hostname, route_hostnames
 from manager.state.lookup import node_name, summarize_names
+from manager.state.services.dependencies import is_update_in_progress
+from manager.state.services.stable_version import is_unproven
 from manager.state.web.dashboard_domain import list_dashboard_hostnames, list_protected_ports, list_proxy_ports
-from manager.store.base import StoreView
+from manager.store.base import Change, PutObject, StoreView
 from manager.store.indices import claimed_ports, port_key
 
 
@@ -64,7 +66,9 @@ def check_domain_available(view: StoreView, hostname: str) -> None:
             f"the dashboard's domain needs all nodes upgraded, but {summarize_names(older)} did not report this "
             "release: run `shoal cluster upgrade`, or remove lost nodes with `shoal node rm`"
         )
-    for conflict in chain(find_service_conflicts(view, hostname), _find_task_conflicts(view)):
+    for conflict in chain(
+        find_service_conflicts(view, hostname), _find_task_conflicts(view), _find_rollback_conflicts(view)
+    ):
         raise Conflict(
             f"cannot serve the dashboard at {hostname}, because {conflict.text}: {conflict.remedy}",
             ("service", conflict.service.id),
@@ -98,6 +102,15 @@ def _find_task_conflicts(view: StoreView) -> Iterator[ServiceConflict]:
             yield ServiceConflict(service, text, "finish its update, or remove the service")
 
 
+def _find_rollback_conflicts(view: StoreView) -> Iterator[ServiceConflict]:
+    """Yield the services whose automatic rollback would publish a proxy port. It could commit concurrently with the domain."""
+    for service in view.all(Service):
+        can_roll_back = is_update_in_progress(service) or is_unproven(service)
+        if can_roll_back and service.previous_spec and _claims_proxy_port(view, service.previous_spec, service.spec):
+            text = f"service {service.spec.name} can still roll back to a port of the proxy"
+            yield ServiceConflict(service, text, "finish its update, or remove the service")
+
+
 def check_dashboard_hostname_unclaimed(view: StoreView, spec: ServiceSpec) -> None:
     """Raise InvalidArgument if a route of `spec` serves or redirects the dashboard's hostname."""
     for hostname in list_dashboard_hostnames(view):
@@ -107,7 +120,7 @@ def check_dashboard_hostname_unclaimed(view: StoreView, spec: ServiceSpec) -> No
 
 def check_dashboard_ports_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
     """Raise InvalidArgument if `spec` publishes a proxy port that `old` did not publish in the same mode."""
-    added = {key for key, _ in _list_port_claims(spec) - _list_port_claims(old)}
+    added = _list_added_ports(spec, old)
     if not added:
         return
     for port in list_protected_ports(view):
@@ -116,6 +129,28 @@ def check_dashboard_ports_unclaimed(view: StoreView, spec: ServiceSpec, old: Ser
                 f"port '{port}/tcp' is already in use by the proxy for the dashboard's domain: "
                 "give this service a route (--web, or x-shoal.web), or publish another port"
             )
+
+
+def with_proxy_port_guard(view: StoreView, changes: Sequence[Change]) -> Sequence[Change]:
+    """Also write the cluster if a service gains a proxy port, so that a concurrent `enable` conflicts and one of them is refused."""
+    written = [change.object for change in changes if isinstance(change, PutObject)]
+    if any(isinstance(each, Cluster) for each in written):
+        return changes
+
+    for service in (each for each in written if isinstance(each, Service)):
+        before = view.get(Service, service.id)
+        if _claims_proxy_port(view, service.spec, before.spec if before else ServiceSpec()):
+            return [*changes, *map(PutObject, view.all(Cluster))]
+    return changes
+
+
+def _claims_proxy_port(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> bool:
+    added = _list_added_ports(spec, old)
+    return bool(added) and any(f"{port}/tcp" in added for port in list_proxy_ports(view))
+
+
+def _list_added_ports(spec: ServiceSpec, old: ServiceSpec) -> set[str]:
+    return {key for key, _ in _list_port_claims(spec) - _list_port_claims(old)}
 
 
 def _list_port_claims(spec: ServiceSpec) -> set[tuple[str, str]]:
