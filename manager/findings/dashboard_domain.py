@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from common.model import Node, Service
+from common.errors import Unavailable
+from common.model import Node, Secret
 from common.model.dashboard_domain import DashboardDomain
 from common.model.feature_gates import DASHBOARD_DOMAIN
 from common.model.web import TLS_PASSTHROUGH
 from common.protocol.checkup import ERROR, UNKNOWN, WARNING
 from common.web.service_routes import covers_hostname, explicit_web_routes
+from manager.dispatcher.proxy_config import certificate_secret_ids, services_with_routes
 from manager.findings.finding import Finding, Kind
 from manager.findings.route_problems import describe_certificate_problem
+from manager.findings.web_details import list_certified_names
 from manager.state.lookup import node_name
+from manager.state.vault import Vault
 from manager.state.web.dashboard_domain import find_dashboard_certificate, get_dashboard_domain
 from manager.state.web.web_certificates import list_route_certificates
 from manager.store.base import StoreView
@@ -63,11 +67,11 @@ def downgrade_findings(view: StoreView, node: Node) -> Iterator[Finding]:
     text = f"node {node_name(node)} runs an older release that does not protect the dashboard's domain"
     remedy = "run `shoal cluster upgrade`"
     if node.spec.role == "manager":
-        remedy += ", then `shoal cluster dashboard replace-key`, because it may have sent the key to workers"
+        remedy += ", then `shoal cluster dashboard replace-key`, because it may have dropped its copy of the domain"
     yield Finding(Kind.OUTDATED_MANAGER, ERROR, node_name(node), text, remedy)
 
 
-def list_impersonation_risks(view: StoreView, hostname: str) -> Iterator[str]:
+def list_impersonation_risks(view: StoreView, vault: Vault, hostname: str) -> Iterator[str]:
     """Yield a warning for each party other than the managers that can have a valid certificate for the hostname."""
     for certificate in list_route_certificates(view):
         has_expired = certificate.chain and certificate.not_after <= view.now
@@ -77,11 +81,31 @@ def list_impersonation_risks(view: StoreView, hostname: str) -> Iterator[str]:
                 "node holds its key: to keep workers from posing as the dashboard, choose another hostname"
             )
 
-    wildcard = f"*.{hostname.partition('.')[2]}"
-    for service in view.find(Service, "host", wildcard):
-        routes = explicit_web_routes(service.spec)
-        if any(route.host == wildcard and route.tls == TLS_PASSTHROUGH for route in routes):
+    for secret in filter(None, (view.get(Secret, id) for id in dict.fromkeys(certificate_secret_ids(view)))):
+        if covers_hostname(_list_names_in_secret(vault, secret), hostname):
             yield (
-                f"service {service.spec.name} terminates TLS for {wildcard}, so browsers can send it requests for "
-                f"{hostname}: unless you trust that service, choose another hostname"
+                f"the certificate in secret {secret.spec.name} is also valid for {hostname}, and every node and the "
+                "users of its stack can hold its key: to keep them from posing as the dashboard, choose another hostname"
+            )
+
+    yield from _list_passthrough_risks(view, hostname)
+
+
+def _list_names_in_secret(vault: Vault, secret: Secret) -> set[str]:
+    try:
+        return list_certified_names(vault.unseal_secret(secret).spec.data)
+    except Unavailable:  # the route's own problem reports this
+        return set()
+
+
+def _list_passthrough_risks(view: StoreView, hostname: str) -> Iterator[str]:
+    """Yield a warning for each service that ends TLS for a name whose wildcard certificate would also cover the hostname."""
+    parent = hostname.partition(".")[2]
+    for service in services_with_routes(view):
+        hosts = [route.host for route in explicit_web_routes(service.spec) if route.tls == TLS_PASSTHROUGH]
+        related = [host for host in hosts if parent in (host, host.partition(".")[2])]
+        if related:
+            yield (
+                f"service {service.spec.name} terminates TLS for {related[0]}. If it has a certificate for *.{parent}, "
+                f"browsers can send it requests for {hostname}: unless you trust that service, choose another hostname"
             )

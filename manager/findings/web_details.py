@@ -108,6 +108,12 @@ def inspect_custom_certificate(
     return CustomCertificateStatus(leaf, findings)
 
 
+def list_certified_names(data: bytes) -> set[str]:
+    """Return the names of the certificate in a secret's data, or none if the data is invalid."""
+    chain = _load_chain(data)
+    return _subject_alternative_names(chain) if chain else set()
+
+
 def _load_chain(data: bytes) -> str | None:
     """Return the chain in a secret's data, or None if the data is invalid.
 

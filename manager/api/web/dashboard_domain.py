@@ -71,7 +71,7 @@ class DashboardDomainApi(Endpoints):
             response["State"] = _describe_state(view, certificate)
             response["Certificate"] = certificate_json(parsed, certificate) if parsed else None
             response["Problems"] = _problems_json(view, checker)
-            response["Warnings"] = [*list_impersonation_risks(view, domain.hostname)]
+            response["Warnings"] = [*list_impersonation_risks(view, self._context.vault, domain.hostname)]
         return http.json_response(response)
 
     async def enable(self, request: web.Request) -> web.Response:

@@ -1,14 +1,27 @@
 """Tests the setting of the dashboard's domain, and what it reserves."""
 
 import socket
+from base64 import b64encode
+from collections.abc import Sequence
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from common.compose.names import STACK_LABEL
 from common.errors import Conflict
-from common.model import Cluster, Node, PortConfig, Service, Task, WebCertificate, WebCertificateSpec
+from common.model import (
+    Cluster,
+    EndpointSpec,
+    Node,
+    PortConfig,
+    Service,
+    Task,
+    UpdateStatus,
+    WebCertificate,
+    WebCertificateSpec,
+)
 from common.model.dashboard_domain import DashboardDomain
 from common.model.feature_gates import DASHBOARD_DOMAIN, SUPPORTED_FEATURES
 from common.model.web import ProxyListenConfig
@@ -17,9 +30,10 @@ from manager.api.web.dashboard_domain import PATH
 from manager.controllers.certificates.desired import reconcile_certificates
 from manager.findings.finder import create_finder
 from manager.state.web.dashboard_domain import find_dashboard_certificate, get_dashboard_domain
-from manager.store.base import DeleteObject, PutObject
+from manager.store.base import Change, DeleteObject, PutObject
 from manager.validation.version_skew import check_new_manager_features, check_new_node_features
 from tests.harness.api_requests import create_and_settle, forwarded_headers, make_service_spec
+from tests.harness.certificates import self_signed_with_openssl
 from tests.harness.fault_injection import changed
 from tests.unit.manager.api import entry_points
 from tests.unit.manager.api.api import NODE, Api
@@ -143,6 +157,34 @@ async def test_enable_refuses_while_an_earlier_task_has_a_proxy_port(manager: Ap
     assert "a task of service web" in (await manager.expect_error("POST", PATH, {"Hostname": HOST}))[1]
 
 
+@pytest.mark.parametrize("is_domain_first", [True, False])
+async def test_only_one_of_a_concurrent_port_and_domain_commits(
+    manager: Api, monkeypatch: pytest.MonkeyPatch, is_domain_first: bool
+) -> None:
+    requests = [(PATH, {"Hostname": HOST}), ("/services/create", shop_spec(**CLAIMS["host port"]))]
+    first, second = requests if is_domain_first else reversed(requests)
+    commit = manager.store.commit
+
+    async def commit_after_first(changes: Sequence[Change], **options: Any) -> int:
+        monkeypatch.undo()
+        assert (await manager.call("POST", *first))[0] < 300
+        return await commit(changes, **options)
+
+    monkeypatch.setattr(manager.store, "commit", commit_after_first)
+    _, message = await manager.expect_error("POST", *second)
+    assert "dashboard" in message
+
+
+async def test_enable_refuses_while_an_update_can_roll_back_to_a_proxy_port(manager: Api) -> None:
+    service_id = await create_and_settle(manager)
+    service = manager.store.view().get(Service, service_id)
+    assert service
+    previous = changed(service.spec, endpoint_spec=EndpointSpec(ports=[PortConfig(published_port=443)]))
+    updating = changed(service, previous_spec=previous, update_status=UpdateStatus(state="updating"))
+    await manager.store.commit([PutObject(updating)])
+    assert "can still roll back" in (await manager.expect_error("POST", PATH, {"Hostname": HOST}))[1]
+
+
 @pytest.mark.parametrize("claim", CLAIMS)
 @pytest.mark.parametrize(
     "entry_point",
@@ -198,6 +240,20 @@ async def test_wildcard_is_allowed_with_warnings(manager: Api) -> None:
     of_certificate, of_route = (await manager.get(PATH))["Warnings"]
     assert "every node holds its key" in of_certificate
     assert "service web terminates TLS" in of_route
+
+
+async def test_wildcard_in_a_secret_and_a_sibling_passthrough_get_warnings(manager: Api, tmp_path: Path) -> None:
+    pem = b"".join(path.read_bytes() for path in self_signed_with_openssl(tmp_path, "star", "DNS:*.example.com"))
+    await manager.post("/secrets/create", {"Name": "star", "Data": b64encode(pem).decode()})
+    await create_and_settle(manager, Name="shop", Web=[{"Host": "shop.example.com", "Certificate": "star"}])
+    await create_and_settle(manager, Name="mail", Web=[{"Host": "mail.example.com", "TLS": "passthrough"}])
+    await enable(manager)
+    of_secret, of_route = (await manager.get(PATH))["Warnings"]
+    assert "secret star is also valid" in of_secret
+    assert "service mail terminates TLS" in of_route
+
+    await enable(manager, "shoal.admin.example.com")
+    assert (await manager.get(PATH))["Warnings"] == []
 
 
 async def test_ports_of_each_node_are_reserved(manager: Api) -> None:
