@@ -25,7 +25,7 @@ LONG_TESTS := $(addprefix tests/simulation/,advice data_safety disturbances sequ
 LONG_LABS := $(patsubst %,tests/integration/test_%.py, \
     autoscale backup_repo_sync backup_series bad_releases cli_mistakes cluster_access cluster_backups cluster_encryption \
     cluster_host_changes cluster_lock cluster_members cluster_over_ssh cluster_recovery compose_commands compose_parity \
-    compose_push dashboard_domain_cluster data_path database database_replication demo development_keys development_up \
+    compose_push dashboard_domain_cluster dashboard_domain_versions data_path database database_replication demo development_keys development_up \
     disk_space encryption etcd_cluster \
     etcd_faults failover_offline followed_builds killed_client lab lab_scenario lost_tasks manual manual_cluster \
     notify_outage opening_examples preview_absent_node preview_builds preview_isolation preview_web project_paths rebalance reboot \

@@ -87,9 +87,7 @@ HEARTBEAT_RECEIVERS = "heartbeat receivers"  # an older leader would post alerts
 RESTORE_RESERVE = "restore reserve"  # an older manager would drop `VolumeRestore.use_reserve`
 CACHE_EVICTION = "cache eviction"  # an older node would not report its pulls from the pull-through cache
 RESTORE_WAITS = "restore waits"  # an older leader would start a scheduled volume empty after its node's removal
-DASHBOARD_DOMAIN = (
-    "dashboard domain"  # an older manager would send its key to workers, and an older proxy would route it
-)
+DASHBOARD_DOMAIN = "dashboard domain"  # an older manager would not reserve it, and an older proxy would route it
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,

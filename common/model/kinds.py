@@ -93,7 +93,9 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
         audited=("spec", "sealed"),
         encrypted=("sealed",),
     ),
-    model.WebCertificate: StoredKind(event_type="certificate", encrypted=("sealed_key", "order")),
+    model.WebCertificate: StoredKind(
+        event_type="certificate", encrypted=("sealed_key", "sealed_dashboard_key", "order")
+    ),
     model.Volume: StoredKind(audited=("spec",)),
     model.VolumePlacement: StoredKind(
         pinned_name="VolumeHome", event_type="volume", audited=("move_target", "revert_to", "losses")

@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from common.protocol.domain_listener import DOMAIN_LISTENER_PATH
 from examples.lab.host import Host
 from examples.lab.layout import OUTSIDE
 from tests.harness import api
@@ -165,6 +166,26 @@ def wait_until_closed(sock: socket.socket) -> None:
     with suppress(ConnectionError, ssl.SSLError):
         while sock.recv(1 << 16):
             pass
+
+
+def read_key_line(manager: Host) -> bytes:
+    """Return a line of the domain's private key, as the manager sends it to its daemon."""
+    stream = f"curl -sN -m 2 --unix-socket $(find /run/shoal -name manager.sock) http://m{DOMAIN_LISTENER_PATH}; true"
+    config = json.loads(manager.run("sh", "-c", stream).splitlines()[0])
+    return str(config["key_and_chain"]).splitlines()[2].encode()
+
+
+def memory_contains(host: Host, needle: bytes) -> bool:
+    """Search the writable memory of the host's daemon."""
+    assert host.shoald is not None
+    with open(f"/proc/{host.shoald.pid}/maps") as maps, open(f"/proc/{host.shoald.pid}/mem", "rb", 0) as memory:
+        for bounds, permissions, *_ in map(str.split, maps.readlines()):
+            start, end = (int(text, 16) for text in bounds.split("-"))
+            with suppress(OSError):  # unmapped since
+                memory.seek(start if permissions == "rw-p" else 0)
+                if permissions == "rw-p" and needle in memory.read(end - start):
+                    return True
+    return False
 
 
 @contextmanager

@@ -1,18 +1,18 @@
 """Tests the dashboard's domain on three managers and a worker: the relay, the loss of managers, and who holds the key."""
 
-import json
 from collections.abc import Iterator
 from contextlib import suppress
 
 import pytest
 
-from common.protocol.domain_listener import DOMAIN_LISTENER_PATH
 from examples.lab.host import Host
 from examples.lab.layout import OUTSIDE
 from tests.harness import api
 from tests.harness.dashboard_domain import (
     DomainClient,
     lab_dashboard_domain,
+    memory_contains,
+    read_key_line,
     read_until,
     send_message,
     wait_until_closed,
@@ -51,19 +51,6 @@ def find_serving_host(cluster_lab: ClusterLab, client: DomainClient, token: str)
         return ""
 
     return cluster_lab.host(until(request_name, "a manager serves the domain", timeout=60))
-
-
-def memory_contains(host: Host, needle: bytes) -> bool:
-    """Search the writable memory of the host's daemon."""
-    assert host.shoald is not None
-    with open(f"/proc/{host.shoald.pid}/maps") as maps, open(f"/proc/{host.shoald.pid}/mem", "rb", 0) as memory:
-        for bounds, permissions, *_ in map(str.split, maps.readlines()):
-            start, end = (int(text, 16) for text in bounds.split("-"))
-            with suppress(OSError):  # unmapped since
-                memory.seek(start if permissions == "rw-p" else 0)
-                if permissions == "rw-p" and needle in memory.read(end - start):
-                    return True
-    return False
 
 
 def test_every_node_serves_the_domain_as_a_remote_api(
@@ -116,9 +103,7 @@ def test_terminal_and_large_transfers_work_through_a_worker(
 def test_key_is_only_in_the_memory_of_managers(cluster_lab: ClusterLab, client: DomainClient) -> None:
     manager = cluster_lab.managers[0]
     client.through(manager.ip).wait_until_served()
-    stream = f"curl -sN -m 2 --unix-socket $(find /run/shoal -name manager.sock) http://m{DOMAIN_LISTENER_PATH}; true"
-    config = json.loads(manager.run("sh", "-c", stream).splitlines()[0])
-    key_line = config["key_and_chain"].splitlines()[2].encode()
+    key_line = read_key_line(manager)
 
     assert memory_contains(manager, key_line)
     assert not memory_contains(cluster_lab.workers[0], key_line)

@@ -55,6 +55,6 @@ class DomainListenerApi(Endpoints):
         key_and_chain = ""
         certificate = find_dashboard_certificate(view)
         if certificate is not None and certificate.chain:
-            key = self._context.vault.unseal(certificate.id, certificate.sealed_key).decode()
+            key = self._context.vault.unseal(certificate.id, certificate.sealed_dashboard_key).decode()
             key_and_chain = f"{key}\n{certificate.chain}"
         return DomainListenerConfig(domain=domain, key_and_chain=key_and_chain, trusted=get_web_config(view).trusted)

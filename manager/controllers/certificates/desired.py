@@ -198,6 +198,13 @@ def record_issuance(
     )
 
 
+def separate_dashboard_key(issued: WebCertificate, vault: Vault) -> WebCertificate:
+    """Move the key of a newly issued dashboard certificate to the field that no release sends to nodes."""
+    if not issued.dashboard_domain_id:
+        return issued
+    return replace(issued, sealed_key=vault.seal(issued.id, b""), sealed_dashboard_key=issued.sealed_key)
+
+
 def record_order_failure(certificate: WebCertificate, now: datetime, error: AcmeError, vault: Vault) -> list[Change]:
     """Return the changes that record a failed order and schedule a retry.
 

@@ -111,7 +111,12 @@ async def _complete_order(
     renew_at = await _find_renewal_time(account, chain)
 
     result = (account.directory, chain, vault.seal(certificate.id, order.key), validity, renew_at)
-    await update_certificate(store, certificate.id, lambda cert: [PutObject(desired.record_issuance(cert, *result))])
+
+    def store_result(current: WebCertificate) -> list[PutObject]:
+        issued = desired.record_issuance(current, *result)
+        return [PutObject(desired.separate_dashboard_key(issued, vault))]
+
+    await update_certificate(store, certificate.id, store_result)
     log.info("certificate issued", names=order.names, until=f"{validity[1]:%Y-%m-%d %H:%M} UTC")
 
 

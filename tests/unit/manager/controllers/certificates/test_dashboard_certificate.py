@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from common.model import Cluster, WebCertificate
 from common.model.dashboard_domain import DashboardDomain
 from common.model.web import ChallengeRecord
+from manager.controllers.certificates.desired import separate_dashboard_key
 from manager.dispatcher.proxy_config import load_proxy_certificate
 from manager.state.web.dashboard_domain import find_dashboard_certificate
 from manager.state.web.web_certificates import find_serving_certificate, names_in_use
@@ -33,6 +34,7 @@ async def issue(store: StateStore, **fields: object) -> WebCertificate:
     ordered = find_dashboard_certificate(store.view())
     assert ordered
     issued = replace(ordered, sealed_key=VAULT.seal(ordered.id, b"key"), **validity(store, 80), **fields)
+    issued = separate_dashboard_key(issued, VAULT)
     await store.commit([PutObject(issued)])
     return issued
 
@@ -55,6 +57,16 @@ async def test_reuses_no_certificate_that_nodes_have_seen(store: StateStore) -> 
 async def test_is_kept_but_not_sent_to_nodes(store: StateStore) -> None:
     issued = await issue(store)
     assert await reconcile_certificates(store) == [[HOST]]
+    assert load_proxy_certificate(store.view(), issued.id, VAULT.unseal_secret, VAULT.unseal) is None
+
+
+async def test_manager_that_does_not_know_the_mark_sends_no_key(store: StateStore) -> None:
+    issued = await issue(store)
+    assert VAULT.unseal(issued.id, issued.sealed_dashboard_key) == b"key"
+
+    stored = store.view().get(WebCertificate, issued.id)
+    assert stored
+    await store.commit([PutObject(replace(stored, dashboard_domain_id="", sealed_dashboard_key=b""))])
     assert load_proxy_certificate(store.view(), issued.id, VAULT.unseal_secret, VAULT.unseal) is None
 
 
