@@ -9,14 +9,17 @@ from contextlib import asynccontextmanager
 
 from common.limits import current_limits
 from worker.api.domain.failed_sign_ins import source_of_address
+from worker.host.host import memory_bytes
 
 _MAX_CONNECTIONS = 1024
 _FILES_PER_CONNECTION = 16  # a connection needs up to five; the rest is left for the daemon's other work
+_MEMORY_PER_CONNECTION = 4 << 20  # bytes; an anonymous one can take a fifth of this
 
 
 def max_visitor_connections() -> int:
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return min(_MAX_CONNECTIONS, current_limits().connections, files // _FILES_PER_CONNECTION)
+    affordable = min(files // _FILES_PER_CONNECTION, memory_bytes() // _MEMORY_PER_CONNECTION)
+    return min(_MAX_CONNECTIONS, current_limits().connections, affordable)
 
 
 class VisitorConnections:

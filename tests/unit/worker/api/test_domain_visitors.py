@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from worker.api.domain.addresses import find_forwarded_address, parse_networks, read_proxy_header
-from worker.api.domain.connections import VisitorConnections
+from worker.api.domain.connections import VisitorConnections, max_visitor_connections
 from worker.network.relay.listeners import build_proxy_protocol_header
 
 
@@ -72,3 +72,8 @@ async def test_largest_visitor_loses_its_newest_connections_to_others() -> None:
     await asyncio.gather(*greedy, *others)
     async with connections.hold("192.0.2.1"):
         pass
+
+
+def test_small_server_accepts_fewer_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("worker.api.domain.connections.memory_bytes", lambda: 128 << 20)
+    assert max_visitor_connections() == 32
