@@ -57,11 +57,11 @@ def _create_handler_with_timeout(server: web.Server | None) -> web.RequestHandle
 
 @web.middleware
 async def close_if_unauthenticated(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Close the connection after the response if the client has no certificate. Install it first, so that it covers error responses."""
+    """Close the connection after the response, including an error, if the client has no certificate."""
     if request.transport is None or peer_from_request(request) is not None:
         return await handler(request)
     _active_transports.add(request.transport)
-    response = await handler(request)
+    response = await http.error_middleware(request, handler)
     response.force_close()
     return response
 

@@ -63,6 +63,11 @@ async def test_anonymous_client_gets_only_the_dashboard_page(api: UserApi) -> No
             assert (await status_and_message(browser.get(path)))[0] == 401
 
 
+async def test_failed_anonymous_request_closes_its_connection(api: UserApi) -> None:
+    async with api.session() as browser, browser.post(dashboard.SIGN_IN_PATH, data=b"{") as response:
+        assert (response.status, response.headers["Connection"]) == (400, "close")
+
+
 async def test_cookies_do_not_authenticate_and_are_cleared(api: UserApi) -> None:
     """Browsers send cookies to every port of a host, and cookies set by earlier releases contain tokens."""
     token = await api.create_token_user("alice", "admin")

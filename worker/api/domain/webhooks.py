@@ -10,7 +10,6 @@ import asyncio
 import hmac
 import secrets
 from collections.abc import Mapping
-from functools import partial
 
 from aiohttp import web
 
@@ -33,8 +32,7 @@ class WebhookReceiver:
 
     async def receive(self, request: web.Request) -> web.StreamResponse:
         """Handle POST /hooks/STACK, and close the connection after any response, including an error."""
-        respond = partial(http.error_middleware, handler=self._check_and_record)
-        return await unauthenticated.close_if_unauthenticated(request, respond)
+        return await unauthenticated.close_if_unauthenticated(request, self._check_and_record)
 
     async def _check_and_record(self, request: web.Request) -> web.Response:
         if request.method != "POST":
