@@ -175,3 +175,12 @@ def test_garbage_on_the_socket_does_not_affect_other_clients(shoald: Daemon) -> 
             response = client.recv(4096)
             assert not response or b" 400 " in response.split(b"\r\n")[0]
     assert shoald.curl("/_ping") == "OK"
+
+
+@pytest.mark.parametrize(
+    "path", ["./stacks/shop", "%2e/stacks/shop", "x/../stacks/shop", "stacks%2Fshop", "%2573tacks/shop"]
+)
+def test_disguised_path_does_not_skip_the_nodes_checks_of_a_deploy(shoald: Daemon, path: str) -> None:
+    shoald.docker("service", "ls")  # starts the manager
+    status, body = send_request(shoald, "POST", f"/v1.44/shoal/v1/cluster/{path}", b"{")
+    assert status == 404, body

@@ -24,6 +24,7 @@ from worker.api.cluster.used_ports import used_ports_headers
 from worker.api.compose_import import with_compose_projects
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.versions.negotiation import api_version_of_request
+from worker.api.versions.paths import VERSION_MATCH_KEY
 from worker.engine.containers import ContainerManager
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
@@ -66,7 +67,7 @@ def routes(
     names = "|".join(sorted({_route_prefix(route) for route in ROUTE_POLICY if has_route_flag(route, MANAGERS)}))
 
     async def forward_request(request: web.Request) -> web.StreamResponse:
-        path = "/" + request.match_info["cluster_path"]
+        path = _forwarded_path(request)
         publishes = request.method == "POST" and path.startswith((_SERVICES_PATH, _STACKS_PATH))
         return await forward_to_manager(
             manager,
@@ -76,6 +77,19 @@ def routes(
         )
 
     return [web.route("*", f"/{{cluster_path:(?:{names})(?:/.*)?}}", forward_request)]
+
+
+def _forwarded_path(request: web.Request) -> str:
+    """Return the path without its API version, encoded so that the manager sees the same segments as this node.
+
+    Otherwise a request could reach the manager's endpoint while bypassing this node's route for it, which checks it first.
+    """
+    segments = request.rel_url.parts[1:]
+    if VERSION_MATCH_KEY in request.match_info:
+        segments = segments[1:]
+    if "." in segments or ".." in segments:
+        raise web.HTTPNotFound
+    return "".join(f"/{quote(segment, safe=':@')}" for segment in segments)
 
 
 def deploy_routes(
