@@ -18,7 +18,7 @@ class ReviewedImageJson(TypedDict):
     Service: str
     Image: str
     Digest: str
-    Revision: int
+    Revision: int  # 0 if the image was only pushed to the service's tag
     By: str
     IsCurrent: bool
     IsChanged: bool

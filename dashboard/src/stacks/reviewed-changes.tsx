@@ -118,19 +118,20 @@ function ComposeFiles({ review: { Files, FormerFiles } }: { review: Review }) {
   return <Section title="Compose files" changed={[...added, ...removed]} unchanged={unchanged} />;
 }
 
+function describeImageUse({ Revision, By, IsCurrent }: ReviewedImage): string {
+  if (!Revision) return "pushed to its tag, so the next commit can deploy it";
+  const origin = By ? `revision ${Revision} by ${By}` : `revision ${Revision}`;
+  return `${origin}, ${IsCurrent ? "in use" : "a rollback can restore it"}`;
+}
+
 function Images({ images }: { images: ReviewedImage[] }) {
-  const render = ({ Service, Image, Digest, Revision, By, IsCurrent }: ReviewedImage) => (
+  const render = (image: ReviewedImage) => (
     <Item
-      key={`${Service} ${Digest}`}
-      name={Service}
-      note={
-        <span class="hint">
-          revision {Revision}
-          {By && ` by ${By}`}, {IsCurrent ? "in use" : "a rollback can restore it"}
-        </span>
-      }
+      key={`${image.Service} ${image.Revision} ${image.Digest}`}
+      name={image.Service}
+      note={<span class="hint">{describeImageUse(image)}</span>}
     >
-      <pre class="stacks-text">{escapeLines([Image, Digest].join("\n").trim())}</pre>
+      <pre class="stacks-text">{escapeLines([image.Image, image.Digest].join("\n").trim())}</pre>
     </Item>
   );
   const changed = images.filter(({ IsChanged }) => IsChanged).map(render);
@@ -145,8 +146,8 @@ export function ReviewedChanges({ review }: { review: Review }) {
     <>
       <p>
         Commits have had only the deploy role since user {review.User} changed this stack. Approving gives them the
-        admin role with the settings below, and deploys the latest commit if it has failed or lacks these values. Check
-        above all the values that choose a path on a node.
+        admin role with the settings below, and deploys the latest commit if it has failed, was canceled or lacks these
+        values. Check above all the values that choose a path on a node.
       </p>
       {!review.IsComplete && (
         <Notice tone="warn">

@@ -1,20 +1,24 @@
 """Describes everything that `stack sync --approve` vouches for (manager/state/access/commit_inputs.py), and detects later changes.
 
-That includes the images of earlier revisions, because a deploy user can return to them without another approval.
+That includes the images of earlier revisions, because a deploy user can return to them without another approval. It also
+includes what was pushed to the stack's tags in the built-in registry, because the next commit resolves those again.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterator
 
 import msgspec
 
 from common.api.response_values import timestamp_json
 from common.compose.variables import plain_key
-from common.errors import Conflict
-from common.model import Stack
+from common.errors import Conflict, InvalidArgument
+from common.model import RegistryTag, Stack
+from common.model.registry import tag_id
 from common.reasons import ErrorCode
 from common.responses.reviews import ReviewedImageJson, ReviewedVariableJson, ReviewJson
+from common.text.image_reference import parse_reference
 from manager.stacks.variables.variables import find_stack_variables, read_variable_set
 from manager.state.access.commit_inputs import (
     find_restricting_user,
@@ -40,7 +44,7 @@ def describe_review(view: StoreView, stack: Stack, vault: Vault) -> ReviewJson:
         "RemovedVariables": sorted({*(changed_keys or ())} - {variable["Key"] for variable in variables}),
         "Files": sorted(list_compose_files(stack)),
         "FormerFiles": deploys.former_files if deploys else None,
-        "Images": _describe_images(stack, deploys.digests if deploys else None),
+        "Images": [*_describe_images(stack, deploys.digests if deploys else None), *_describe_moved_tags(view, stack)],
     }
 
 
@@ -59,7 +63,8 @@ def _compute_fingerprint(view: StoreView, stack: Stack) -> str:
     record = find_stack_variables(view, stack.spec.name)
     variables = (record.variables, record.unapproved_keys) if record else None
     images = [sorted(list_images(revision)) for revision in stack.revisions]
-    inputs = (stack.id, variables, sorted(list_compose_files(stack)), images)
+    moved_tags = [*_describe_moved_tags(view, stack)]
+    inputs = (stack.id, variables, sorted(list_compose_files(stack)), images, moved_tags)
     return hashlib.sha256(msgspec.json.encode(inputs)).hexdigest()
 
 
@@ -103,3 +108,37 @@ def _describe_images(stack: Stack, changed_digests: list[str] | None) -> list[Re
             }
             images.setdefault((service, digest), image)
     return [*images.values()]
+
+
+def _describe_moved_tags(view: StoreView, stack: Stack) -> Iterator[ReviewedImageJson]:
+    """Yield the pushed images that no revision has yet. A commit does not resolve the tag of a service that it builds."""
+    revision = stack.current_revision
+    for service, definition in sorted(revision.project.get("services", {}).items()):
+        name = str(definition.get("image", ""))
+        if not name or service in revision.build_inputs:
+            continue
+        pushed = _find_pushed_digest(view, name)
+        deployed = revision.images.get(service)
+        if not pushed or (deployed and deployed.digest == pushed):
+            continue
+        yield {
+            "Service": service,
+            "Image": name,
+            "Digest": pushed,
+            "Revision": 0,
+            "By": "",
+            "IsCurrent": False,
+            "IsChanged": True,
+        }
+
+
+def _find_pushed_digest(view: StoreView, name: str) -> str:
+    """Return the digest of the name's tag, or "". The registry is ignored, because managers do not know all addresses of theirs."""
+    try:
+        image = parse_reference(name).with_default_tag()
+    except InvalidArgument:  # an image ID
+        return ""
+    tag = view.get(RegistryTag, tag_id(image.path, image.tag))
+    if tag is None or image.digest:
+        return ""
+    return tag.digest if tag.node else ""  # cached tags have no node

@@ -6,7 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from common.auth.caller import ADMIN, DEPLOY
-from common.model import StackVariables
+from common.model import RegistryTag, StackVariables
+from common.model.registry import tag_id
 from manager.findings.stacks import stack_findings
 from manager.store.base import PutObject
 from tests.harness.api_requests import forwarded_headers
@@ -81,6 +82,29 @@ async def test_approval_fails_after_any_further_change(manager: Api, leader: Git
     assert (await approve(manager, review), await read_role(manager)) == (409, DEPLOY)
     assert leader.store.view().revision == before
     assert (await approve(manager, await manager.get(f"{PATH}/review")), await read_role(manager)) == (200, ADMIN)
+
+
+async def push_tag(manager: Api, digest: str) -> None:
+    id = tag_id("shop-web", "1")
+    tag = manager.store.view().get(RegistryTag, id) or RegistryTag(id=id, repository="shop-web", tag="1", digest="")
+    await manager.store.commit([PutObject(replace(tag, digest=digest, node="pusher"))])
+
+
+async def test_review_shows_a_moved_tag_and_is_outdated_by_a_push(manager: Api, leader: GitOpsHarness) -> None:
+    deployed, pushed = (f"sha256:{digit * 64}" for digit in "12")
+    project = {"services": {"web": {"image": "localhost:5000/shop-web:1"}}}
+    await push_tag(manager, deployed)
+    status, response = await manager.call("POST", PATH, {"Project": project, "Images": {"web": {"Digest": deployed}}})
+    assert status < 300, response
+    await post_as_alice(manager, *USER_CHANGES["set"])
+    review = await manager.get(f"{PATH}/review")
+    assert not any(each["IsChanged"] for each in review["Images"])
+
+    await push_tag(manager, pushed)
+    assert (await approve(manager, review), await read_role(manager)) == (409, DEPLOY)
+    review = await manager.get(f"{PATH}/review")
+    assert [(each["Digest"], each["Revision"]) for each in review["Images"] if each["IsChanged"]] == [(pushed, 0)]
+    assert await approve(manager, review) == 200
 
 
 async def test_failed_builds_do_not_outdate_a_review_and_approval_retries_them(
