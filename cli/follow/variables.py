@@ -58,7 +58,7 @@ def list_project_variables(compose: MergedComposeFiles) -> Iterator[ProjectVaria
     if _passes_dotenv_to_service(compose):
         names.update(layers.dotenv)
     if any(file.name == DOTENV for file in _list_env_files(compose)):
-        names.update(example["Name"] for example in list_example_variables(compose))
+        names.update(example["Name"] for example in _read_example(compose, ""))
 
     storable = [name for name in sorted(names) if name not in _UNLISTED_VARIABLES and len(name) <= MAX_NAME_LENGTH]
     for name in storable[:MAX_VARIABLES]:
@@ -73,8 +73,16 @@ def list_project_variables(compose: MergedComposeFiles) -> Iterator[ProjectVaria
 
 
 def list_example_variables(compose: MergedComposeFiles) -> list[ExampleVariableJson]:
-    """Return the lines of the project's .env.example, up to the first that is invalid. No deploy reads that file."""
-    file = next((name for name in _EXAMPLE_FILES if os.path.isfile(os.path.join(compose.directory, name))), "")
+    """Return the lines of the .env.example in the project's directory, and in those of its env files. No deploy reads them."""
+    directories = sorted({"", *(os.path.dirname(file.name) for file in _list_env_files(compose))})
+    examples = (example for directory in directories for example in _read_example(compose, directory))
+    return [*islice(examples, MAX_VARIABLES)]
+
+
+def _read_example(compose: MergedComposeFiles, directory: str) -> list[ExampleVariableJson]:
+    """Return the lines up to the first that is invalid. `directory` is relative to the project's."""
+    candidates = (os.path.join(directory, name) for name in _EXAMPLE_FILES)
+    file = next((name for name in candidates if os.path.isfile(os.path.join(compose.directory, name))), "")
     if not file:
         return []
 

@@ -231,7 +231,7 @@ def test_first_deploy_has_its_env_files(page: Page, shoald: Daemon, remote: Remo
     expect(dotenv.get_by_role("alert")).to_contain_text("line 2: unbalanced quotes")
     dotenv.get_by_label("Paste the file").fill(EXAMPLE)
     expect(main).to_contain_text("knows the value of SECRET_KEY")
-    expect(main).to_contain_text("Still needed: web.env, DB_PASSWORD.")
+    expect(main).to_contain_text("Still needed: web.env, DB_PASSWORD, a decision on the repository's passwords.")
 
     saved = tmp_path / "production.txt"
     saved.write_text("DB_PASSWORD=hush-file\r\nSECRET_KEY='hush $key'\r\n", encoding="utf-16")
@@ -280,17 +280,31 @@ def test_found_compose_files_can_be_selected(page: Page, remote: Remote) -> None
     expect(page.locator("main")).to_contain_text(", ".join(files))
 
 
-def test_dockerfile_gets_lines_that_work(page: Page, remote: Remote) -> None:
+def test_dockerfile_gets_lines_that_work(page: Page, shoald: Daemon, remote: Remote) -> None:
     replace_files(remote, {"app/Dockerfile": "FROM busybox\nEXPOSE 80\n"})
-    inspect_repository(page, remote)
+    inspect_repository(page, remote, {"Stack name": "lines"})
     lines = page.get_by_role("group", name="Lines to add").locator("pre")
-    expect(lines).to_contain_text('build: ./app restart: always ports: ["8080:80"]')
+    expect(lines).to_contain_text("build: ./app restart: always")
+    expect(lines).to_contain_text('ports: ["8080:80"]')
 
     remote.repository.commit({"compose.yaml": lines.inner_text()})
     remote.repository.git("update-server-info")
     button(page, "Continue").click()
     expect(button(page, "Connect and deploy")).to_be_enabled()
     expect(page.locator("main")).not_to_contain_text("cannot be read")
+
+    page.get_by_text("Import a .env file").click()
+    page.get_by_label("Paste the file").fill("SECRET_KEY=hush-key")
+    assert "SECRET_KEY=hush-key" in deploy(page, shoald, "lines")
+    shoald.shoal("stack", "rm", "lines")
+
+
+def test_each_env_file_lists_the_example_next_to_it(page: Page, remote: Remote) -> None:
+    examples = {".env.example": EXAMPLE, "api/.env.example": "API_URL=\n"}
+    replace_files(remote, {"docker/compose.yaml": compose("env_file: [../.env, ../api/.env]"), **examples})
+    inspect_repository(page, remote, {"Compose files": "docker/compose.yaml"})
+    expect(page.get_by_role("region", name="Env file ../.env")).to_contain_text("lists DB_PASSWORD, SECRET_KEY.")
+    expect(page.get_by_role("region", name="Env file ../api/.env")).to_contain_text("api/.env.example lists API_URL.")
 
 
 @pytest.mark.parametrize("field", ["Path", "Compose files"])

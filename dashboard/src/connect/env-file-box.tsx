@@ -16,13 +16,28 @@ interface Props {
   onChange: (change: Partial<EnvFileInput>) => void;
 }
 
-function ExampleNames({ project: { Examples = [] }, values }: Pick<Props, "project" | "values">) {
-  const absent = Examples.filter(({ Name }) => !values || !Object.hasOwn(values, Name));
-  if (!absent[0]) return null;
+const directoryOf = (file: string): string => file.slice(0, file.lastIndexOf("/") + 1);
+
+/** Returns the env file in whose box the names of an example file are listed. */
+function findDescribedFile({ MissingEnvFiles }: Project, example: string): string {
+  const neighbor = MissingEnvFiles.find((file) => directoryOf(file) === directoryOf(example));
+  return neighbor ?? MissingEnvFiles[0] ?? DOTENV;
+}
+
+function ExampleNames({ project, input, values }: Pick<Props, "project" | "input" | "values">) {
+  const absent = (project.Examples ?? [])
+    .filter(({ File }) => findDescribedFile(project, File) === input.standsInFor)
+    .filter(({ Name }) => !values || !Object.hasOwn(values, Name));
+  const files = [...new Set(absent.map(({ File }) => File))];
+  const listNames = (file: string): string[] => absent.filter(({ File }) => File === file).map(({ Name }) => Name);
   return (
-    <p class="hint">
-      {absent[0].File} {values ? "also lists" : "lists"} {absent.map(({ Name }) => Name).join(", ")}.
-    </p>
+    <>
+      {files.map((file) => (
+        <p key={file} class="hint">
+          {file} {values ? "also lists" : "lists"} {listNames(file).join(", ")}.
+        </p>
+      ))}
+    </>
   );
 }
 
@@ -45,7 +60,7 @@ export function EnvFileBox({ project, input, values, error, onChange }: Props) {
         <EnvSourceFields name={envFileField(name)} source={input} onChange={onChange} />
       </FormErrorContext.Provider>
       {values && <p role="status">{names.length ? `It sets ${names.join(", ")}.` : "It sets no variables."}</p>}
-      {name === (project.MissingEnvFiles[0] ?? DOTENV) && <ExampleNames project={project} values={values} />}
+      <ExampleNames project={project} input={input} values={values} />
       {isMissing && isEmpty && (
         <Checkbox
           label={name === DOTENV ? "I have no .env: use the variables below" : `Deploy without ${name}`}

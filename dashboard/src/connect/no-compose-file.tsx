@@ -10,6 +10,7 @@ const SUBSTITUTE_PORTS = new Map([
 
 function composeLines({ Directory, Port }: FoundDockerfile): string {
   const lines = [`build: ${Directory === "." ? "." : yamlString(`./${Directory}`)}`, "restart: always"];
+  lines.push("env_file: [{ path: .env, required: false }]"); // otherwise, no variable would reach the service
   if (Port) lines.push(`ports: ["${SUBSTITUTE_PORTS.get(Port) ?? Port}:${Port}"]`);
   return nestLines(["services", "web"], lines);
 }

@@ -105,6 +105,7 @@ export function ProjectForm(props: Props) {
     ...absent.filter(({ isSkipped }) => !isSkipped).map(({ standsInFor }) => standsInFor),
     ...project.Variables.filter((each) => lacksRequiredValue(each, { typed, dotenv })).map(({ Name }) => Name),
   ];
+  if (!areSamplesAccepted) needed.push("a decision on the repository's passwords");
   const isRead = stored !== null && reading.isCurrent && !reading.error;
 
   const submit = async (): Promise<void> => {
@@ -115,7 +116,7 @@ export function ProjectForm(props: Props) {
     navigate(pageUrl("connect", project.Name, { after: String(project.LastBuild) }));
   };
   return (
-    <Form action="Connect and deploy" canSubmit={isRead && !needed.length && areSamplesAccepted} submit={submit}>
+    <Form action="Connect and deploy" canSubmit={isRead && !needed.length} submit={submit}>
       <div class="connect-heading">
         <h2>Stack {project.Name}</h2>
         <button type="button" onClick={onBack}>
