@@ -127,6 +127,7 @@ class DeployProblemKind(StrEnum):
     BUILD_FAILED = "build_failed"
     COMMIT_BLOCKED = "commit_blocked"
     ROLLED_BACK = "rolled_back"
+    UPDATE_PAUSED = "update_paused"
 
 
 class DeployProblem(NamedTuple):

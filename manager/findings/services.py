@@ -15,7 +15,7 @@ from manager.findings.data_locations import data_location_findings
 from manager.findings.expiry import UnsealSecret, client_ca_findings
 from manager.findings.finding import Finding, Kind
 from manager.findings.schedules import blocked_schedule_findings, blocked_schedule_notices
-from manager.findings.stacks import describe_origin
+from manager.findings.stacks import describe_origin, identify_paused_commit
 from manager.findings.verdict import ServiceVerdict
 from manager.findings.volumes import conflict_findings
 from manager.state.lookup import stack_name_of
@@ -23,6 +23,7 @@ from manager.state.progress_lookup import current_progress
 from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.health import CONVERGING, assess_health
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
+from manager.state.status.causes import CauseKind
 from manager.state.status.problems import CERTIFICATE, PROXY, ServiceProblem, find_unopened_port_problem
 from manager.store.base import StoreView
 
@@ -87,7 +88,10 @@ def _verdict_findings(view: StoreView, service: Service, verdict: ServiceVerdict
             continue
         kind = Kind[problem.check.upper()]
         origin = _describe_unfinished_deploy(view, service) if kind in (Kind.TASKS, Kind.UPDATE, Kind.PORT) else ""
-        yield Finding(kind, problem.level, name, problem.text + origin, problem.remedy, cause=problem.cause)
+        finding = Finding(kind, problem.level, name, problem.text + origin, problem.remedy, cause=problem.cause)
+        if problem.cause and problem.cause.kind is CauseKind.UPDATE_PAUSED:
+            finding = finding._replace(deploy_problem=identify_paused_commit(view, stack_name_of(service)))
+        yield finding
 
     if describe_service_state(service, verdict) == "starting":
         text = f"service {name} is not ready yet: {verdict.health.reason or 'its tasks are starting'}"

@@ -15,6 +15,7 @@ from manager.findings.overdue import describe_last_git_poll
 from manager.stacks.gitops.builds import find_blocked_commit, find_failing_build
 from manager.stacks.gitops.follow_user import has_lost_user
 from manager.stacks.history.deploy_history import find_latest_deploy
+from manager.stacks.revisions import find_stack
 from manager.state.access.commit_inputs import find_restricting_user
 from manager.state.stacks.progress import describe_revision
 from manager.state.status.causes import Cause, CauseKind
@@ -103,6 +104,15 @@ def _rollback_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
         problem = DeployProblem(DeployProblemKind.ROLLED_BACK, build.number, build.source.commit)
     text = f"revision {revision.number} of stack {name}{origin} failed: {cause}"
     yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, min(services), problem)
+
+
+def identify_paused_commit(view: StoreView, name: str) -> DeployProblem | None:
+    """Return the problem of a stack with a paused update, if a commit has deployed it. Deploying that again resumes the update."""
+    stack = find_stack(view, name)
+    if stack is None or stack.follow is None or stack.current_revision.status != FAILED:
+        return None
+    build = find_latest_deploy(stack, stack.current_revision).build
+    return DeployProblem(DeployProblemKind.UPDATE_PAUSED, build.number, build.source.commit) if build else None
 
 
 def describe_origin(revision: Revision) -> str:

@@ -171,6 +171,19 @@ def test_deploy_from_git_reports_each_outcome(browser: Browser, team: Team, site
         expect_toast(page, "The connection was lost")
 
 
+def test_paused_update_of_a_commit_is_retried_from_its_problem(browser: Browser, team: Team, site: Site) -> None:
+    pausing = {"update_config": {"monitor": "2s", "failure_action": "pause"}}
+    commit = site.commit("Crash", command=["sh", "-c", "exit 1"], deploy=pausing)
+    with open_stack(browser, team, "deploy") as (page,):
+        button(page, "Deploy from Git").click()
+        expect_toast(page, "failed as revision 2")
+        open_route(page, "stacks/shop")
+        problem = page.locator(".findings")
+        expect(problem).to_contain_text("An update of service shop_web has failed.")
+        button(problem, "Retry").click()
+        expect(page.get_by_role("dialog")).to_contain_text(f"Deploy commit {commit} of shop again?")
+
+
 def test_changed_build_argument_is_applied_by_a_build(browser: Browser, team: Team, site: Site, shoald: Daemon) -> None:
     with open_stack(browser, team, "admin") as (page,):
         change_variable(page, "COLOR", "blue")

@@ -30,7 +30,10 @@ export function explainCause({ Cause, Subject, SubjectType }: Finding): Explanat
         advice: "Approve it to update the remaining tasks, or roll back.",
       };
     case "update_paused":
-      return { advice: "The update is paused. Check the logs, and then deploy a fix or roll back." };
+      return {
+        headline: `An update of service ${Subject} has failed.`,
+        advice: "The update is paused. Check the logs, and then deploy a fix or roll back.",
+      };
     case "tasks_failing":
       return { advice: "Check the service's tasks and logs." };
     default:

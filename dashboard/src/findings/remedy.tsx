@@ -24,7 +24,7 @@ function CredentialsButton({ finding: { Cause } }: { finding: Finding }) {
   );
 }
 
-function ServiceButtons({ finding: { Cause, Subject } }: { finding: Finding }) {
+function ServiceButtons({ finding: { Cause, DeployProblem, Subject } }: { finding: Finding }) {
   const service = [...services.value.values()].find(({ name }) => name === Subject);
   if (!service) return null;
   const running = healthByService.value.get(service.id)?.running ?? 0;
@@ -36,6 +36,11 @@ function ServiceButtons({ finding: { Cause, Subject } }: { finding: Finding }) {
       {isAllowed && Cause?.Kind === "awaits_approval" && (
         <button class="small primary" onClick={() => void approveUpdate(service)}>
           Approve
+        </button>
+      )}
+      {isAllowed && DeployProblem && (
+        <button class="small" onClick={() => void deployFromGit(service.stack)}>
+          Retry
         </button>
       )}
       {isAllowed && Cause?.Kind !== "tasks_failing" && (

@@ -1,4 +1,5 @@
 /** Deploys a followed stack's latest commit, or cancels its build, and reports the outcome on whichever page is open. */
+import type { ComponentChildren } from "preact";
 import { invalidateFindings } from "../findings/store";
 import { orAskForUpgrade } from "../older-manager";
 import { navigate, pageUrl } from "../router";
@@ -91,7 +92,7 @@ export async function redeploy(stack: string): Promise<void> {
 }
 
 /** Does what `shoal stack sync --yes` does, unless another commit has arrived while the user read the `reason`. */
-export async function deployBlockedCommit(stack: string, commit: string, reason: string): Promise<void> {
+export async function deployBlockedCommit(stack: string, commit: string, reason: ComponentChildren): Promise<void> {
   const title = `Deploy commit ${shortCommit(commit)} anyway?`;
   if (!(await askConfirmation({ title, text: reason, action: "Deploy anyway", danger: true }))) return;
   await reportingErrors(async () => {

@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import type { DeployProblem, Finding } from "../findings/finding";
 import { pageUrl } from "../router";
 import { canManage } from "../session";
+import { Message } from "../ui/message";
 import { BuildLogDialog } from "./build-log";
 import { deployBlockedCommit, deployFromGit } from "./commit-actions";
 import { shortCommit } from "./history";
@@ -39,6 +40,11 @@ export function DeployProblemView({ finding }: { finding: Finding }) {
   const [showsLog, setShowsLog] = useState(false);
   const { Subject: stack, DeployProblem: problem } = finding;
   const [headline, advice] = explainDeployProblem(finding) ?? [];
+  const reason = (
+    <p class="stacks-text">
+      <Message text={finding.Text} />
+    </p>
+  );
   return (
     <div class="stacks-problem">
       <a href={pageUrl("stacks", stack)}>{headline}</a>
@@ -50,7 +56,7 @@ export function DeployProblemView({ finding }: { finding: Finding }) {
             Retry
           </button>
           {problem.Kind === "commit_blocked" && (
-            <button class="small" onClick={() => void deployBlockedCommit(stack, problem.Commit, finding.Text)}>
+            <button class="small" onClick={() => void deployBlockedCommit(stack, problem.Commit, reason)}>
               Deploy anyway
             </button>
           )}
