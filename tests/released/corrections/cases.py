@@ -95,6 +95,7 @@ CORRECTIONS = {
     "docker-socket": Correction("Docker's socket", "directory", "socket", scenario=_run_script_without_docker),
     "published-name": Correction("Published names", wrong="hidden", right="visible"),
     "user-hostname": Correction("Hostnames of deploy users", wrong="visible", right="hidden"),
+    "disguised-path": Correction("Disguised API paths", wrong="trusted", right="refused"),
     "viewer-values": Correction("Values for viewers", wrong="shown", right="masked"),
     "docker-command": Correction("The docker command", wrong="refuses", right="works"),
     "site-on-one-node": Correction("First placement", "empty", "files", scenario=deploy_site_of_one_node, workers=1),
