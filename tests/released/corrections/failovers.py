@@ -63,7 +63,9 @@ def shut_down_only_manager(node: Node, name: str) -> str:
     def has_written_since() -> bool:
         return any(written_at > fenced_at for written_at, _ in written_lines(worker, f"{name}_data"))
 
-    return "running" if happens_within(_FAILOVER_AFTER + _MARGIN, has_written_since) else "stopped"
+    has_kept_writing = happens_within(_FAILOVER_AFTER + _MARGIN, has_written_since)
+    manager.start()
+    return "running" if has_kept_writing else "stopped"
 
 
 def choose_replica_of_dead_workers(node: Node, name: str) -> str:

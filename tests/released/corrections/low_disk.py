@@ -35,7 +35,7 @@ def drain_into_reserve(node: Node, name: str) -> str:
     manager.docker("node", "update", "--availability", "drain", manager.name)
 
     def find_outcome() -> str:
-        if "cannot spare" in node.run_shell(name, "shoal status || true"):
+        if "cannot spare" in manager.shoal("service", "ps", "--no-trunc", name):
             return "waits"
         return "filled" if worker.docker("ps", "--quiet").strip() else ""
 

@@ -29,6 +29,7 @@ def restart_host_process(node: Node, name: str) -> str:
     cluster.until(lambda: host.run("ss", "-Hltn", "sport = 2222"), "the process listens")
     cluster.ask("service", "create", "--detach", "--name", name, "--publish", "2222:80", IMAGE, *SLEEP)
     cluster.until(lambda: "is in use" in read_conflict(), "the node sees the process")
+    cluster.until_running(name, 1)  # the node records its hold just after it reports the conflict
 
     host.run("sh", "-c", "kill $(cat /tmp/listener)")
     cluster.until(lambda: "is in use" not in read_conflict(), "the node retries the port", timeout=60)
