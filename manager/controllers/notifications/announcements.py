@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
-from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
@@ -15,7 +14,6 @@ from common.masking import mask_credentials
 from common.model import Receiver, Revision, Service, Stack
 from common.model.receiver import DEPLOYED_TOPIC
 from common.model.stack import SUCCEEDED, RevisionSource
-from common.web.service_routes import is_localhost_name
 from manager.api.web.web import service_urls
 from manager.controllers.notifications.debounce import is_subscribed_to_stack
 from manager.controllers.notifications.formatting import DeployAnnouncement
@@ -83,14 +81,8 @@ def describe_deploy(view: StoreView, stack: Stack, revision: Revision) -> Deploy
         uncommitted=source.uncommitted,
         author=commit_author or mask_credentials(revision.author),
         note="" if deploy.build else revision.note,
-        addresses=sorted(
-            filter(_is_reachable_by_readers, urls), key=lambda url: (len(url), url)
-        ),  # the main hostname is the shortest
+        addresses=sorted(urls, key=lambda url: (len(url), url)),  # the main hostname is the shortest
     )
-
-
-def _is_reachable_by_readers(url: str) -> bool:
-    return not is_localhost_name(urlsplit(url).hostname or "")
 
 
 def _find_next_of_each_stack(view: StoreView, announced: Mapping[str, int]) -> Iterator[SuccessfulDeploy]:

@@ -13,6 +13,7 @@ from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import format_datetime
 from typing import Any
+from urllib.parse import urlsplit
 
 from yarl import URL
 
@@ -20,6 +21,7 @@ from common.masking import sanitize_line
 from common.model import Alert
 from common.model.base import Spec
 from common.text.commits import format_commit
+from common.web.service_routes import is_localhost_name
 from manager.controllers.notifications.destination import NTFY, SLACK, NotificationDestination
 
 MAX_LISTED_ALERTS = 5
@@ -70,11 +72,12 @@ def build_deploy_notification(
     receiver_id: str, stack_id: str, deploy: DeployAnnouncement, cluster: str, node: str, at: datetime
 ) -> DeployNotification:
     headline = f"stack {deploy.stack}: deployed revision {deploy.revision}"
+    readers_urls = [url for url in deploy.addresses if not is_localhost_name(urlsplit(url).hostname or "")]
     details = [
         ("note", deploy.note),
         ("commit", format_commit(deploy.commit, deploy.subject, uncommitted=deploy.uncommitted)),
         ("author", deploy.author),
-        *(("address", address) for address in deploy.addresses[:_MAX_LISTED_ADDRESSES]),
+        *(("address", address) for address in readers_urls[:_MAX_LISTED_ADDRESSES]),
     ]
     lines = [f"  {label}: {_single_line(text)}" for label, text in details if text]
     return DeployNotification(

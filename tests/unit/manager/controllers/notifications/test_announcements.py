@@ -224,3 +224,11 @@ def test_commit_text_stays_text_in_every_format() -> None:
 
     payload = msgspec.to_builtins(build_webhook_request("webhook", target, message)[1])
     assert (payload["Type"], payload["Faults"], payload["Deploy"]["Subject"]) == ("deployed", (), markup)
+
+
+def test_localhost_names_are_in_the_payload_but_not_in_the_text() -> None:
+    addresses = ["https://shop.test", "http://app.shop.localhost:8080"]
+    deploy = DeployAnnouncement(stack="shop", revision=1, addresses=addresses)
+    message = build_deploy_notification("r", "s", deploy, "c", "m1", EPOCH)
+    assert message.text.splitlines()[1:] == ["  address: https://shop.test"]
+    assert message.deploy.addresses == addresses
