@@ -6,7 +6,8 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from tests.dashboard.live_node import PHONE, button, open_route, running_node, select_by_label
+from tests.dashboard.browser import PageOpener
+from tests.dashboard.live_node import PHONE, button, dashboard_url, open_route, running_node, select_by_label
 from tests.harness.daemon import Daemon
 from tests.harness.services import Services
 from tests.harness.wait import until
@@ -44,6 +45,18 @@ def test_shell_runs_commands_and_reports_exit_code(page: Page) -> None:
     expect(terminal_rows(page)).to_contain_text("42 xterm-256color <b>bold</b>")
     type_command(page, "exit 3")
     expect(page.locator(".terminal-state")).to_have_text("Process exited with code 3.")
+
+
+def test_terminal_ends_when_the_server_goes_silent(visit: PageOpener, shoald: Daemon) -> None:
+    with dashboard_url(shoald.url) as url:
+        page = visit(url)
+        expect(page.locator("main h1")).to_be_visible()
+        open_route(page, "terminal")
+        page.clock.install()
+        page.reload()
+        open_terminal(page)
+        page.clock.fast_forward(30_000)  # no keepalive arrives in this time
+        expect(page.locator(".terminal-state")).to_contain_text("Connection lost.")
 
 
 def test_terminal_resizes_with_window(page: Page) -> None:

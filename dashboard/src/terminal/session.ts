@@ -4,6 +4,7 @@ import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import "@xterm/xterm/css/xterm.css";
 import { openWebSocket, getJson, sendJson } from "../api";
+import { nextSilence } from "../silence";
 import { terminalTheme, terminalFontFamily } from "./theme";
 
 export type TerminalState = "starting" | "open" | { message: string; failed: boolean };
@@ -14,6 +15,7 @@ interface Exec {
 }
 
 const RESIZE_DEBOUNCE_MS = 150; // ms; debounces window resizing
+const CONNECTION_LOST_MESSAGE = "Connection lost. Processes started in this terminal may still be running.";
 
 export class TerminalSession {
   readonly state = signal<TerminalState>("starting");
@@ -103,7 +105,17 @@ export class TerminalSession {
       void this.resize();
     };
     socket.onmessage = ({ data }) => this.output(data as ArrayBuffer | string);
-    socket.onclose = () => void this.onSocketClosed();
+    const silence = nextSilence();
+    const onSilence = (): void => {
+      socket.onclose = null; // a silent server would delay that event by a minute
+      socket.close();
+      this.end(CONNECTION_LOST_MESSAGE, true);
+    };
+    silence.addEventListener("abort", onSilence);
+    socket.onclose = () => {
+      silence.removeEventListener("abort", onSilence);
+      void this.onSocketClosed();
+    };
   }
 
   private input(data: Uint8Array<ArrayBuffer>): void {
@@ -138,8 +150,7 @@ export class TerminalSession {
   /** Inspects the exec to find out why the socket closed, which the socket does not report. */
   private async onSocketClosed(): Promise<void> {
     const exec = await getJson<Exec>(`/exec/${this.execId}/json`).catch(() => null);
-    if (!exec || exec.Running)
-      this.end("Connection lost. Processes started in this terminal may still be running.", true);
+    if (!exec || exec.Running) this.end(CONNECTION_LOST_MESSAGE, true);
     else this.end(`Process exited with code ${exec.ExitCode ?? 0}.`, false);
   }
 
