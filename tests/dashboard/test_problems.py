@@ -148,3 +148,30 @@ def test_paused_update_is_rolled_back_with_its_button(page: Page, shoald: Daemon
     button(page.get_by_role("dialog"), "Roll back").click()
     expect(page.locator(".toast")).to_contain_text("Rolling back web.")
     expect(problem).to_have_count(0)
+
+
+def test_canary_is_approved_with_its_button(page: Page, shoald: Daemon, services: Services) -> None:
+    shoald.docker("service", "create", "-d", "--name", "shop", "--replicas=2", "--stop-signal=KILL", "busybox", *SLEEP)
+    services.until_running("shop", 2)
+    shoald.shoal("service", "update", "-d", "--update-canary", "1", "--env-add", "NEW=1", "shop")
+    problem = find_problem(page, "An update of service shop awaits approval.")
+    button(problem, "Approve").click()
+    expect(page.locator(".toast")).to_contain_text("Approved.")
+    expect(problem).to_have_count(0)
+
+
+def test_rejected_credentials_are_replaced_with_their_button(page: Page, shoald: Daemon) -> None:
+    port = free_port()
+    name = f"localhost:{port}"
+    with docker_registry(shoald, port, account=("robot", "hush-old")):
+        shoald.shoal("registry", "login", "--username", "robot", "--password-stdin", name, stdin="hush-old")
+    with docker_registry(shoald, port, account=("robot", PASSWORD)):
+        shoald.stop()
+        shoald.start()  # a new leader checks all credentials
+        problem = find_problem(page, f"The stored credentials for {name} do not work.")
+        button(problem, "Replace credentials").click()
+        expect(page.get_by_label("Username", exact=True)).to_have_value("robot")
+        store_password(page, PASSWORD)
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        expect(problem).to_have_count(0)
+    shoald.shoal("registry", "logout", name)

@@ -31,7 +31,7 @@ function FindingText({ finding }: { finding: Finding }) {
       <a href={subjectUrl(finding)} title={finding.Text}>
         <ReasonSummary reason={describeFinding(finding)} />
       </a>
-      <Remedy finding={finding} />
+      <Remedy key={finding.Subject} finding={finding} />
     </>
   );
 }

@@ -6,6 +6,7 @@ import { TextField } from "../ui/field";
 import { FieldError, Form, blameField } from "../ui/form";
 import { Notice } from "../ui/notice";
 import { shellCommand } from "../ui/shell";
+import { toast } from "../ui/toast";
 import { REMOTE_ACCESS_PATH, type RemoteAccess } from "./requests";
 
 export function EnableRemoteAccessDialog({ access, onClose }: { access: RemoteAccess; onClose: () => void }) {
@@ -14,6 +15,7 @@ export function EnableRemoteAccessDialog({ access, onClose }: { access: RemoteAc
   const submit = async (): Promise<void> => {
     if (!/^\d{1,9}$/.test(port)) throw new FieldError("Port", "Enter a port number.");
     await blameField("Port", sendJson("POST", REMOTE_ACCESS_PATH, { Port: Number(port) }));
+    toast(`Remote access is enabled on port ${port}.`);
     onClose();
   };
   return (
