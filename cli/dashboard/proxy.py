@@ -18,10 +18,12 @@ from cli.dashboard.daemon_link import DaemonLink, Delivery
 from cli.dashboard.failover import ManagerFailover, SelectEndpoint
 from common.api import http
 from common.api.relay import forwardable_headers, relay_response
+from common.auth.tickets import WRITE_TICKET_HEADER
 from common.errors import Unavailable, error_from_status
 
 _READ_METHODS = ("GET", "HEAD")
-_BROWSER_ONLY_HEADERS = ("authorization", "cookie", "origin", "referer")  # never forwarded to the daemon
+# These are never forwarded to the daemon.
+_BROWSER_ONLY_HEADERS = ("authorization", "cookie", "origin", "referer", WRITE_TICKET_HEADER.lower())
 _MAX_MESSAGE_SIZE = 1 << 20  # bytes per WebSocket message from the browser
 
 WebSocket = web.WebSocketResponse | aiohttp.ClientWebSocketResponse

@@ -106,6 +106,8 @@ class DashboardServer:
             origin_checks.check_origin(request.headers)
             if not self._auth.is_valid_session(self._session_token(request)):
                 raise Unauthorized("this browser is not signed in: open the URL printed by `shoal dashboard`")
+            if (key := tickets.write_ticket_key(request)) and not self._tickets.redeem(key):
+                raise tickets.repeated_write_error()
             return await handler(request)
 
         return checked

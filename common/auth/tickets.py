@@ -2,6 +2,9 @@
 
 A ticket is the last query parameter of a URL. It is single-use, short-lived and bound to that URL, so a ticket leaked to a log is
 useless.
+
+The dashboard also sends a ticket with each write, in addition to its token. Browsers silently resend a request of any method if a
+reused connection closes before the response, possibly to another manager. The copy then has a used ticket, and is not executed.
 """
 
 from __future__ import annotations
@@ -12,8 +15,12 @@ import secrets
 
 from aiohttp import web
 
+from common.errors import Unavailable
+
 TICKETS_PATH = "/shoal/v1/tickets/{key}"  # a daemon calls its manager, which forwards to the leader
 TICKET_LIFETIME = 30.0  # seconds
+WRITE_TICKET_HEADER = "Shoal-Write-Ticket"
+_WRITE_TICKET_TARGET = "write"  # takes the place of the URL, so such a ticket authenticates nothing
 
 
 class AuthTicketStore:
@@ -40,6 +47,17 @@ def new_auth_ticket(url: str) -> tuple[str, str]:
 def ticket_key_from_request(request: web.Request) -> str:
     url, separator, ticket = request.raw_path.rpartition("ticket=")
     return _key(ticket, url[:-1]) if separator and request.method == "GET" else ""
+
+
+def write_ticket_key(request: web.Request) -> str:
+    ticket = request.headers.get(WRITE_TICKET_HEADER)
+    return _key(ticket, _WRITE_TICKET_TARGET) if ticket else ""
+
+
+def repeated_write_error() -> Unavailable:
+    return Unavailable(
+        "The connection was lost. The outcome is unknown: check whether the change took effect before you try again."
+    )
 
 
 def bearer_token(request: web.Request) -> str:

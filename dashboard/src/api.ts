@@ -35,6 +35,7 @@ async function readErrorMessage(response: Response): Promise<string> {
 
 const TICKET_PATH = "/dashboard/ticket";
 const TICKET_TIMEOUT_MS = 8000; // the browser may pick a dead connection, and the next attempt takes another
+const WRITE_TICKET_ATTEMPTS = 4;
 const UNREACHABLE_MESSAGE = "Cannot reach the server. Check that it is running and reachable from this browser.";
 const UNKNOWN_OUTCOME_MESSAGE =
   "Cannot reach the server. The outcome is unknown: check whether the change took effect before you try again.";
@@ -81,25 +82,57 @@ export async function getJson<T>(path: string, signal?: AbortSignal): Promise<T>
   return JSON.parse(await receive(response.text(), UNREACHABLE_MESSAGE, signal)) as T;
 }
 
+async function fetchTicket(target: string): Promise<string> {
+  const options = { method: "POST", signal: AbortSignal.timeout(TICKET_TIMEOUT_MS) };
+  const response = await request(`${TICKET_PATH}?for=${encodeURIComponent(target)}`, options).catch(
+    (error: unknown) => {
+      throw error instanceof ApiError ? error : new ApiError(UNREACHABLE_MESSAGE, 0);
+    },
+  );
+  const { ticket } = (await receive(response.json(), UNREACHABLE_MESSAGE)) as { ticket: string };
+  return ticket;
+}
+
+/** Returns a ticket with which the server recognizes a write that the browser has resent (common/auth/tickets.py). */
+async function fetchWriteTicket(): Promise<string> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await fetchTicket("write");
+    } catch (error) {
+      const hasResponse = error instanceof ApiError && error.status !== 0;
+      if (hasResponse || attempt === WRITE_TICKET_ATTEMPTS) throw error;
+    }
+  }
+}
+
+/** Sends `body`, if there is one, as JSON. The server executes the request at most once. */
+async function sendWrite(method: string, path: string, body: unknown, signal?: AbortSignal): Promise<Response> {
+  const headers = new Headers();
+  if (body !== undefined) headers.set("Content-Type", "application/json");
+  if (authorizationHeader()) headers.set("Shoal-Write-Ticket", await fetchWriteTicket());
+  return request(path, { method, headers, body: JSON.stringify(body), signal: signal ?? null });
+}
+
 /** Sends `body` as JSON and returns the parsed response, or undefined if the response is empty. */
 export async function sendJson<T = void>(method: "POST" | "PUT" | "DELETE", path: string, body?: unknown): Promise<T> {
-  const json =
-    body === undefined ? {} : { body: JSON.stringify(body), headers: { "Content-Type": "application/json" } };
-  const response = await request(path, { method, ...json });
+  const response = await sendWrite(method, path, body);
   const text = await receive(response.text(), UNKNOWN_OUTCOME_MESSAGE);
   return (text ? JSON.parse(text) : undefined) as T;
+}
+
+/** Exchanges a single-use credential for a session token. It gets no ticket, because any stored session may have ended. */
+export async function postLogin(path: string, body: unknown): Promise<string> {
+  const headers = { "Content-Type": "application/json" };
+  const response = await request(path, { method: "POST", body: JSON.stringify(body), headers });
+  const { token } = (await receive(response.json(), UNREACHABLE_MESSAGE)) as { token: string };
+  return token;
 }
 
 /** Returns the URL for a request that cannot set headers. A ticket valid only for that request authenticates it. */
 export async function withTicket(path: string): Promise<URL> {
   const url = new URL(path, location.href);
   if (authorizationHeader()) {
-    const target = encodeURIComponent(url.pathname + url.search);
-    const options = { method: "POST", signal: AbortSignal.timeout(TICKET_TIMEOUT_MS) };
-    const response = await request(`${TICKET_PATH}?for=${target}`, options).catch((error: unknown) => {
-      throw error instanceof ApiError ? error : new ApiError(UNREACHABLE_MESSAGE, 0);
-    });
-    const { ticket } = (await receive(response.json(), UNREACHABLE_MESSAGE)) as { ticket: string };
+    const ticket = await fetchTicket(url.pathname + url.search);
     url.search += `${url.search ? "&" : "?"}ticket=${ticket}`;
   }
   return url;
@@ -199,8 +232,7 @@ export async function postWithProgress(
   body: unknown,
   onProgress: (message: ProgressMessage) => void,
 ): Promise<void> {
-  const headers = { "Content-Type": "application/json" };
-  const response = await request(path, { method: "POST", body: JSON.stringify(body), headers });
+  const response = await sendWrite("POST", path, body);
   for await (const message of parseJsonLines<ProgressMessage>(readBodyChunks(response, UNKNOWN_OUTCOME_MESSAGE))) {
     if (message.error) throw new ApiError(message.error, response.status);
     onProgress(message);
@@ -213,8 +245,7 @@ export async function postForJsonLines<T>(
   body: unknown,
   signal: AbortSignal,
 ): Promise<AsyncGenerator<T>> {
-  const headers = { "Content-Type": "application/json" };
-  const response = await request(path, { method: "POST", body: JSON.stringify(body), headers, signal });
+  const response = await sendWrite("POST", path, body, signal);
   return parseJsonLines<T>(readBodyChunks(response, UNREACHABLE_MESSAGE, signal));
 }
 

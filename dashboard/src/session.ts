@@ -1,6 +1,6 @@
 /** The current session: `undefined` while loading, `null` if a login is required. */
 import { effect, signal } from "@preact/signals";
-import { getJson, isUnauthorized, request, sendJson, unauthorizedCount } from "./api";
+import { getJson, isUnauthorized, postLogin, request, unauthorizedCount } from "./api";
 import { finishOidcLogin } from "./login/oidc";
 import { pageUrl, currentLocation, replaceUrl } from "./router";
 import { authorizationHeader, forgetToken, storeToken, watchOtherTabs } from "./token";
@@ -109,7 +109,7 @@ function reportUnconfirmedLogout(): void {
 async function loginFromUrl(): Promise<void> {
   const { page, query } = currentLocation.value;
   if (page !== "enter") return completeOidcLogin();
-  const { token } = await sendJson<{ token: string }>("POST", SESSION_PATH, { ticket: query.get("ticket") });
+  const token = await postLogin(SESSION_PATH, { ticket: query.get("ticket") });
   storeToken(token, true);
   replaceUrl(pageUrl(""));
 }

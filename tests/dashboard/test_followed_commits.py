@@ -168,7 +168,7 @@ def test_deploy_from_git_reports_each_outcome(browser: Browser, team: Team, site
 
         page.route("**/sync", lambda route: route.abort())
         button(page, "Deploy from Git").click()
-        expect_toast(page, "The connection was lost")
+        expect_toast(page, "The outcome is unknown")
 
 
 def test_paused_update_of_a_commit_is_retried_from_its_problem(browser: Browser, team: Team, site: Site) -> None:

@@ -58,6 +58,8 @@ class UnauthenticatedEndpoints:
             return await handler(request)
         if public_handler := self._handlers.get((request.method, request.path)):
             origin_checks.check_origin(request.headers)
+            if request.path == TICKET_PATH:  # it responds only to users, whose write follows on this connection
+                return await unauthenticated.exempt_from_auth_timeout(request, public_handler)
             return await unauthenticated.close_if_unauthenticated(request, public_handler)
         if request.method == "GET" and self._is_file(request.path):
             return await unauthenticated.close_if_unauthenticated(request, self._serve_file)

@@ -113,6 +113,11 @@ class UserAuthenticator:
             raise Unauthorized("the ticket has expired or was already used: request a new one")
         return await self._authenticate(digest, "ticket's token")
 
+    async def redeem_write_ticket(self, key: str, *, at_domain: bool = False) -> None:
+        """Raise Unavailable unless this is the ticket's first use. A ticket that was lost with its leader counts as used."""
+        if not await self._call_ticket_api("DELETE", key, at_domain):
+            raise tickets.repeated_write_error()
+
     async def issue_ticket(self, token: str, address: str, *, at_domain: bool = False) -> str:
         """Issue a ticket for one request to `address` by the token's user. Raises Unauthorized or Unavailable."""
         auth = await self.authenticate_token(token, at_domain=at_domain)

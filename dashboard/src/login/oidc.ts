@@ -3,7 +3,7 @@
  * code, which the server exchanges. The state, nonce and PKCE verifier that bind the response to the request are stored
  * in this tab.
  */
-import { getJson, sendJson } from "../api";
+import { getJson, postLogin } from "../api";
 import { replaceUrl } from "../router";
 
 export interface OidcProvider {
@@ -65,6 +65,5 @@ export async function finishOidcLogin(): Promise<string> {
       `The identity provider rejected the sign-in: ${params.get("error_description") ?? params.get("error") ?? "?"}`,
     );
   const { nonce, verifier } = pending;
-  return (await sendJson<{ token: string }>("POST", SIGN_IN_PATH, { code, nonce, verifier, redirect: redirectUri() }))
-    .token;
+  return postLogin(SIGN_IN_PATH, { code, nonce, verifier, redirect: redirectUri() });
 }

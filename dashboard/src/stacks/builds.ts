@@ -33,16 +33,6 @@ export const fetchBuilds = (stack: string): Promise<BuildList> =>
 
 const isRejection = (error: unknown): boolean => error instanceof ApiError && error.status >= 400 && error.status < 500;
 
-/** Sends a request that changes something. It is never repeated, because one without a response may have arrived. */
-export async function sendOnce<T>(path: string): Promise<T> {
-  try {
-    return await sendJson<T>("POST", path);
-  } catch (error) {
-    if (!(error instanceof ApiError) || error.status !== 0) throw error;
-    throw new ApiError("The connection was lost. Deploys shows whether the request has arrived.", 0);
-  }
-}
-
 async function waitForBuilds(stack: string, isDone: (list: BuildList) => boolean): Promise<BuildList> {
   let answeredAt = performance.now();
   for (;;) {
@@ -63,7 +53,7 @@ async function waitForBuilds(stack: string, isDone: (list: BuildList) => boolean
 /** Posts to `action`, which requests a poll, and returns a function that waits for that poll. */
 export async function requestPoll(stack: string, action: string): Promise<() => Promise<Poll>> {
   const before = (await fetchBuilds(stack)).Builds.at(-1);
-  const { Request } = await sendOnce<{ Request: number }>(`${stackPath(stack)}/${action}`);
+  const { Request } = await sendJson<{ Request: number }>("POST", `${stackPath(stack)}/${action}`);
   return async () => {
     const { Builds, PollError } = await waitForBuilds(stack, ({ SyncsServed }) => SyncsServed >= Request);
     if (PollError) throw new Error(`Cannot read the repository of ${stack}: ${PollError}`);

@@ -1,11 +1,12 @@
 /** Deploys a followed stack's latest commit, or cancels its build, and reports the outcome on whichever page is open. */
 import type { ComponentChildren } from "preact";
+import { sendJson } from "../api";
 import { invalidateFindings } from "../findings/store";
 import { orAskForUpgrade } from "../older-manager";
 import { navigate, pageUrl } from "../router";
 import { askConfirmation } from "../ui/dialog";
 import { runWithToast, toast } from "../ui/toast";
-import { type Build, type Poll, fetchBuilds, requestPoll, sendOnce, waitForOutcome } from "./builds";
+import { type Build, type Poll, fetchBuilds, requestPoll, waitForOutcome } from "./builds";
 import { LOCAL_AUTHOR, fetchStackDetails, findCurrentSource, shortCommit, stackPath } from "./history";
 
 const FORCE = "sync?force=1";
@@ -115,6 +116,6 @@ export async function cancelBuild(stack: string, build: number): Promise<void> {
   const title = `Cancel build ${build} of ${stack}?`;
   if (!(await askConfirmation({ title, text, action: "Stop the build", danger: true }))) return;
   const path = `${stackPath(stack)}/builds/${build}/cancel?by=${LOCAL_AUTHOR}`;
-  await runWithToast(() => orAskForUpgrade(sendOnce(path)), `Canceled build ${build} of ${stack}.`);
+  await runWithToast(() => orAskForUpgrade(sendJson("POST", path)), `Canceled build ${build} of ${stack}.`);
   invalidateFindings();
 }

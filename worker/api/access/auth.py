@@ -73,6 +73,8 @@ class ApiAuthenticator:
         identity = credential.as_caller(client_address(request))
         caller.set_caller(identity)
         authorize_route(request, identity)
+        if key := tickets.write_ticket_key(request):
+            await self._users.redeem_write_ticket(key, at_domain=find_domain_visit(request) is not None)
         request[VALUE_READER] = self._read_values
         with self._users.track_connection(credential, request):
             return await redact_response(await handler(request), identity, self._read_values)
