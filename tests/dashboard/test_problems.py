@@ -172,6 +172,6 @@ def test_rejected_credentials_are_replaced_with_their_button(page: Page, shoald:
         button(problem, "Replace credentials").click()
         expect(page.get_by_label("Username", exact=True)).to_have_value("robot")
         store_password(page, PASSWORD)
-        expect(page.get_by_role("dialog")).to_have_count(0)
+        expect(page.locator(".toast")).to_contain_text("except for the services of deploy users")
         expect(problem).to_have_count(0)
     shoald.shoal("registry", "logout", name)

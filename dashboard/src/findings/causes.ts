@@ -12,7 +12,8 @@ export function explainCause({ Cause, Subject, SubjectType }: Finding): Explanat
     case "pull_denied":
       return {
         headline: `${Cause.Registry || "A registry"} denied access to an image of ${SubjectType} ${Subject}.`,
-        advice: "Check the image's name. If it is private, an admin has to store credentials for the registry.",
+        advice:
+          "Check the image's name. If it is private, an admin has to store credentials for the registry, and share them if a deploy user deployed it.",
       };
     case "credentials_failing":
       return {

@@ -52,7 +52,8 @@ function CredentialsForm({ stored, onClose, ...props }: Props & { stored: Regist
   const isComplete = Boolean(request.Registry && (request.Helper || (request.Username && request.Password)));
   const submit = async (): Promise<void> => {
     const { Registry } = await sendJson<{ Registry: string }>("POST", CREDENTIALS_PATH, request);
-    toast(`All nodes can now pull service images from ${Registry}.`);
+    const exception = isShared ? "" : ", except for the services of deploy users";
+    toast(`All nodes can now pull service images from ${Registry}${exception}.`);
     invalidateFindings();
     onClose();
   };
