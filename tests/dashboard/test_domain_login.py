@@ -95,6 +95,7 @@ def test_unavailable_manager_does_not_sign_the_user_out(
 ) -> None:
     page = visit(client.url)
     log_in(page, token)
+    expect(page.get_by_text("1 node")).to_be_visible()  # before the first snapshot, the banner has another text
     shoald.stop()
     banner = page.get_by_role("alert").get_by_text("Connection lost.")
     expect(banner).to_be_visible()
