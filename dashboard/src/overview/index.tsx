@@ -6,6 +6,7 @@ import { connection, healthByService, nodes, currentTasksByService, services } f
 import { type PageProps, pageUrl } from "../router";
 import { canManage } from "../session";
 import { StackTable, productionStacks } from "../stacks/list";
+import type { Service } from "../state";
 import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { Status, type Tone } from "../ui/status";
@@ -45,9 +46,15 @@ function ProblemList() {
   );
 }
 
+/** A finding replaces the tone of a rollout that waits for approval or has a problem, so the tone alone misses those. */
+function isConverging({ id, trial, update }: Service): boolean {
+  if (trial?.asked || update?.state === "updating" || update?.state === "rollback_started") return true;
+  return healthByService.value.get(id)?.tone === "busy";
+}
+
 /** Lists services that are converging. The list changes often, so it always occupies exactly one line. */
 function ConvergingServices() {
-  const busy = [...services.value.values()].filter((service) => healthByService.value.get(service.id)?.tone === "busy");
+  const busy = [...services.value.values()].filter(isConverging);
   return (
     <p class="overview-converging hint">
       {busy.length ? `${formatCount(busy.length, "rollout")} in progress: ` : "No rollouts in progress."}
@@ -55,6 +62,7 @@ function ConvergingServices() {
         <span key={service.id}>
           {index > 0 && ", "}
           <a href={pageUrl("services", service.id)}>{service.name}</a>
+          {service.trial?.asked && " (awaiting approval)"}
         </span>
       ))}
     </p>
