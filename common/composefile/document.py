@@ -17,16 +17,41 @@ from common.compose.scalars import resolve_yaml_scalar
 from common.composefile.yaml_hints import explain_yaml_error, format_source_excerpt
 from common.errors import InvalidArgument
 from common.limits import MAX_COMPOSE_DEPTH, MAX_COMPOSE_VALUES, MAX_TOTAL_EXPANSION
+from common.masking import mask_credentials
 from common.text.suggest import closest_match
 
 _STR_TAG, _STANDARD_TAG_PREFIX = "tag:yaml.org,2002:str", "tag:yaml.org,2002:"
 
 
-class YamlSyntaxError(InvalidArgument):
+class FileProblem(NamedTuple):
+    """Describes an error in a file. `file` is empty and `line` is 0 if they are unknown."""
+
+    file: str
+    line: int
+    text: str
+
+    def format(self) -> str:
+        location = format_location(self.file, self.line)
+        return f"{location}: {self.text}" if location else self.text
+
+
+class InvalidFile(InvalidArgument):
+    """Reports errors together with their locations, so that an editor can mark the lines."""
+
+    def __init__(self, *problems: FileProblem) -> None:
+        super().__init__("\n".join(problem.format() for problem in problems))
+        self.problems = [problem._replace(text=mask_credentials(problem.text)) for problem in problems]
+
+
+def format_location(file: str, line: int) -> str:
+    return f"{file}, line {line}" if line else file
+
+
+class YamlSyntaxError(InvalidFile):
     """Reports invalid YAML. `excerpt` holds the offending lines for display in a terminal."""
 
-    def __init__(self, message: str, excerpt: str) -> None:
-        super().__init__(message)
+    def __init__(self, problem: FileProblem, excerpt: str) -> None:
+        super().__init__(problem)
         self.excerpt = excerpt
 
 
@@ -56,7 +81,7 @@ class YamlDocument(NamedTuple):
     def location(self, path: str) -> str:
         """Return the location of `path` as a message prefix, such as `compose.yaml, line 3`."""
         _, line = self.find(path)
-        return f"{self.name}, line {line}" if line else self.name
+        return format_location(self.name, line)
 
 
 def parse_yaml_documents(text: str, name: str) -> list[YamlDocument]:
@@ -68,18 +93,18 @@ def parse_yaml_documents(text: str, name: str) -> list[YamlDocument]:
     except yaml.MarkedYAMLError as error:
         raise _syntax_error(error, text, name) from None
     except yaml.YAMLError as error:
-        raise InvalidArgument(f"{name}: invalid YAML: {error}") from None
+        raise InvalidFile(FileProblem(name, 0, f"invalid YAML: {error}")) from None
     for content in roots:
         if not isinstance(content, dict):
-            raise InvalidArgument(f"{name}: the top level must be a mapping with a `services` key")
+            raise InvalidFile(FileProblem(name, 0, "the top level must be a mapping with a `services` key"))
     return [YamlDocument(name, content, builder.lines) for content in roots]
 
 
 def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidArgument:
     hint = explain_yaml_error(text, error)
     if hint is None:
-        return InvalidArgument(f"{name}: invalid YAML: {error}")
-    return YamlSyntaxError(f"{name}, line {hint.line}: {hint.message}", format_source_excerpt(text, hint.line))
+        return InvalidFile(FileProblem(name, 0, f"invalid YAML: {error}"))
+    return YamlSyntaxError(FileProblem(name, hint.line, hint.message), format_source_excerpt(text, hint.line))
 
 
 class _OpenCollection:
@@ -211,7 +236,7 @@ class _Builder:
             raise self._error(event, f"the file has more than {MAX_COMPOSE_VALUES} values after expanding aliases")
 
     def _error(self, event: Any, message: str) -> InvalidArgument:
-        return InvalidArgument(f"{self._name}, line {event.start_mark.line + 1}: {message}")
+        return InvalidFile(FileProblem(self._name, event.start_mark.line + 1, message))
 
 
 def _count_characters(value: Any) -> int:

@@ -20,7 +20,7 @@ from common.compose.unsupported import UNSUPPORTED_TOP_KEYS, reject_unsupported_
 from common.compose.values import as_str
 from common.composefile.budget import ComposeExpansionBudget
 from common.composefile.commands import find_ignored_shell_operator
-from common.composefile.document import YamlDocument
+from common.composefile.document import FileProblem, InvalidFile, YamlDocument, format_location
 from common.composefile.ignored_keys import IgnoredKey, find_ignored_keys
 from common.composefile.implied_dependencies import add_implied_dependencies
 from common.composefile.includes import IncludeResolver
@@ -132,13 +132,17 @@ class MergedComposeFiles:
         return UninterpolatedProject(escape_dollars(self.sections), {}, names)
 
     def format_error(self, error: ComposeError) -> str:
+        return self.locate_error(error).format()
+
+    def locate_error(self, error: ComposeError) -> FileProblem:
         """Return the error's message with its file and line, naming the unset variable that caused it, if any."""
         names = [var.name for var in self.unset if var.path in key_path_aliases(error.where)]
-        return _format_error(self._files, error) + "".join(f": {name} is not set" for name in names[:1])
+        text = error.message + "".join(f": {name} is not set" for name in names[:1])
+        return FileProblem(*_find_line(self._files, error.where), text)
 
     def location(self, path: str) -> str:
         """Return the file and line that define `path`. If several files do, use the last."""
-        return _location(self._files, path)
+        return format_location(*_find_line(self._files, path))
 
     @property
     def files(self) -> set[str]:
@@ -296,22 +300,21 @@ def _locate_errors(files: Sequence[YamlDocument]) -> Iterator[None]:
     try:
         yield
     except ComposeError as error:
-        raise InvalidArgument(_format_error(files, error)) from None
+        raise InvalidFile(FileProblem(*_find_line(files, error.where), error.message)) from None
 
 
 def _format_error(files: Sequence[YamlDocument], error: ComposeError) -> str:
-    location = _location(files, error.where)
-    return f"{location}: {error.message}" if location else error.message
+    return FileProblem(*_find_line(files, error.where), error.message).format()
 
 
-def _location(files: Sequence[YamlDocument], path: str) -> str:
+def _find_line(files: Sequence[YamlDocument], path: str) -> tuple[str, int]:
     """Return the file and line with the longest match for `path`, in any spelling. On a tie, the last file wins."""
-    matches = [
-        (len(spelling) - file.find(spelling)[0], file.location(spelling))
-        for file in reversed(files)
-        for spelling in key_path_aliases(path)
-    ]
-    return min(matches, key=lambda match: match[0])[1] if matches else ""
+    matches = []
+    for file in reversed(files):
+        for spelling in key_path_aliases(path):
+            length, line = file.find(spelling)
+            matches.append((len(spelling) - length, (file.name, line)))
+    return min(matches, key=lambda match: match[0])[1] if matches else ("", 0)
 
 
 def sanitize_project_name(name: str) -> str:

@@ -3,12 +3,20 @@ import { signal } from "@preact/signals";
 import { nextSilence, rejectOnAbort } from "./silence";
 import { authorizationHeader } from "./token";
 
+/** Locates an error in a file: FileProblem in common/composefile/document.py. `line` is 0 if it is unknown. */
+export interface FileProblem {
+  file: string;
+  line: number;
+  text: string;
+}
+
 export class ApiError extends Error {
   constructor(
     message: string,
     readonly status: number, // 0 if there was no response
     readonly code = "", // an ErrorCode of common/reasons.py
     readonly field = "", // the request field at fault, if the server names one
+    readonly problems: readonly FileProblem[] = [],
   ) {
     super(message);
   }
@@ -22,15 +30,17 @@ export function isUnauthorized(error: unknown): boolean {
 /** Incremented whenever the server responds that a login is required. */
 export const unauthorizedCount = signal(0);
 
-async function readErrorMessage(response: Response): Promise<string> {
+async function readErrorBody(response: Response): Promise<{ message: string; problems?: FileProblem[] }> {
   const text = await response.text().catch(() => "");
   try {
-    const { message } = JSON.parse(text) as { message?: unknown };
-    if (typeof message === "string" && message) return message;
+    const { message, problems = [] } = JSON.parse(text) as { message?: unknown; problems?: FileProblem[] };
+    if (typeof message === "string" && message) return { message, problems };
   } catch {
     // The body is not JSON. The status is more useful than a third-party error page.
   }
-  return `The server responded with status ${response.status} (${response.statusText || "no reason given"}).`;
+  return {
+    message: `The server responded with status ${response.status} (${response.statusText || "no reason given"}).`,
+  };
 }
 
 const TICKET_PATH = "/dashboard/ticket";
@@ -72,7 +82,8 @@ export async function request(path: string, options: RequestInit = {}): Promise<
   if (response.ok) return response;
   const code = response.headers.get("Shoal-Error-Code") ?? "";
   const field = response.headers.get("Shoal-Error-Field") ?? "";
-  const error = new ApiError(await readErrorMessage(response), response.status, code, field);
+  const { message, problems } = await readErrorBody(response);
+  const error = new ApiError(message, response.status, code, field, problems);
   if (isUnauthorized(error)) unauthorizedCount.value++;
   throw error;
 }

@@ -209,6 +209,7 @@ async def test_all_compose_errors_are_reported_with_line_numbers(shoald: Daemon,
         async with client.request("POST", "/dashboard/project", json={"name": "shop", "text": text}) as response:
             assert response.status == 400
             ports, tty = (await response.json())["message"].splitlines()
+            assert [problem["line"] for problem in (await response.json())["problems"]] == [4, 7]
         assert ports.startswith("compose.yaml, line 4: services.web.ports[0]")
         assert tty.startswith("compose.yaml, line 7: services.db.tty")
         secret = "services: {a: {image: x, secrets: [s]}}\nsecrets: {s: {file: /etc/passwd}}"

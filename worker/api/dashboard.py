@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.auth import caller, route_policy
+from common.reasons import ERROR_CODE_HEADER
 from common.version import VERSION
 from worker.builder.builder import LocalImageBuilder
 from worker.host import host
@@ -50,6 +51,7 @@ async def get_dashboard_session(_: web.Request) -> web.Response:
 
 
 async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient, request: web.Request) -> web.Response:
+    from common.composefile.document import InvalidFile
     from worker.api.projects.compose_file import load_compose_text
 
     file = await http.read_json(request, ComposeTextRequest)
@@ -58,7 +60,13 @@ async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient
         stored = msgspec.json.decode(await manager.call("GET", path, files="1", revision=str(file.revision)))
     else:
         stored = await manager.get(path, {}, files="1")  # a node has no manager before its first deploy
-    async with http.interrupt_on_disconnect(request):
-        deployment = await load_compose_text(builder, file.name, file.text, file.deployed, stored)
+    try:
+        async with http.interrupt_on_disconnect(request):
+            deployment = await load_compose_text(builder, file.name, file.text, file.deployed, stored)
+    except InvalidFile as error:
+        problems = [problem._asdict() for problem in error.problems]
+        response = http.json_response({"message": error.message, "problems": problems}, error.status)
+        response.headers[ERROR_CODE_HEADER] = error.code
+        return response
     deployment = replace(deployment, author=caller.current_caller().name)
     return http.json_response({"deployment": deployment, "revision": file.revision if "Editable" in stored else 0})

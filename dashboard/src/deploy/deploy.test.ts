@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import {
   type Plan,
-  parseComposeErrors,
+  listComposeErrors,
   changedFields,
   changedSteps,
   summarizePlan,
@@ -81,13 +81,17 @@ test("field values are escaped and digests are shortened", () => {
 });
 
 test("compose errors carry their line numbers", () => {
-  expect(
-    parseComposeErrors("compose.yaml, line 7: a.b: no\ncompose.yaml: c\ncompose.yaml, line 3, is no YAML\nother"),
-  ).toEqual([
+  const problems = [
+    { file: "compose.yaml", line: 7, text: "a.b: no" },
+    { file: "other.yaml", line: 3, text: "c" },
+  ];
+  expect(listComposeErrors({ message: "reworded", problems })).toEqual([
     { line: 7, text: "a.b: no" },
-    { line: 0, text: "c" },
-    { line: 3, text: "is no YAML" },
-    { line: 0, text: "other" },
+    { line: 0, text: "other.yaml, line 3: c" },
+  ]);
+  expect(listComposeErrors({ message: "a\nb", problems: [] })).toEqual([
+    { line: 0, text: "a" },
+    { line: 0, text: "b" },
   ]);
 });
 

@@ -14,7 +14,7 @@ import { RevisionPicker } from "./revision-picker";
 import { PlanView } from "./plan";
 import { RolloutProgress } from "./progress";
 import { type Deployment, fetchDeployedSpecs, withRunningImages } from "./running-images";
-import { type ComposeError, type Plan, parseComposeErrors } from "./steps";
+import { type ComposeError, type Plan, listComposeErrors } from "./steps";
 
 /** Identifies the revision that a draft was loaded from. */
 const NO_BASE = { stack: "", revision: 0 };
@@ -80,7 +80,7 @@ export default function Deploy({ query }: PageProps) {
     setDeployedStack("");
     await action().catch((error: unknown) => {
       setPendingPlan(null);
-      if (error instanceof ApiError && error.status === 400) setErrors(parseComposeErrors(error.message));
+      if (error instanceof ApiError && error.status === 400) setErrors(listComposeErrors(error));
       else toast(error instanceof Error ? error.message : String(error), true);
     });
     setBusy(false);

@@ -1,4 +1,5 @@
 /** Pure functions that format deployment plans and compose file errors for display. */
+import type { ApiError } from "../api";
 import { escapeInvisible } from "../logs/ansi";
 import { formatCount } from "../ui/units";
 import { MASK, maskText, recognizableValues } from "../variables/masking";
@@ -35,6 +36,8 @@ export interface Plan {
   RestoredVariables?: string[]; // the stored values that a rollback changes
   IndirectRestarts?: Record<string, number>;
 }
+
+const EDITED_FILE = "compose.yaml"; // the name that the server gives the editor's text
 
 export interface ComposeError {
   line: number; // 0 if the error has no line
@@ -115,10 +118,11 @@ export function formatFieldValue(text = ""): string {
   return escapeInvisible(text.replace(/@sha256:([0-9a-f]{12})[0-9a-f]*/g, "@$1")) || "none";
 }
 
-/** Parses server errors of the form "compose.yaml, line 7: …" into line numbers and messages. */
-export function parseComposeErrors(message: string): ComposeError[] {
-  return message.split("\n").map((line) => {
-    const match = /^compose\.yaml(?:, line (\d+))?(?::|,) (.*)$/.exec(line);
-    return match ? { line: Number(match[1] ?? 0), text: match[2]! } : { line: 0, text: line };
+/** Lists the errors for the editor. Those of another file, and all from an older manager, have no line to jump to. */
+export function listComposeErrors({ message, problems }: Pick<ApiError, "message" | "problems">): ComposeError[] {
+  if (!problems.length) return message.split("\n").map((text) => ({ line: 0, text }));
+  return problems.map(({ file, line, text }) => {
+    if (!file || file === EDITED_FILE) return { line, text };
+    return { line: 0, text: line ? `${file}, line ${line}: ${text}` : `${file}: ${text}` };
   });
 }

@@ -8,8 +8,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from common.api.parse import convert_json_object
 from common.auth import caller
+from common.composefile.document import FileProblem, InvalidFile
 from common.errors import InvalidArgument, ShoalError
 from common.host.child_process import kill_process, start_job_process
 from common.limits import MAX_COMPOSE_READER_MEMORY
@@ -74,4 +77,9 @@ async def _load_in_child(
         )
     if process.returncode:
         raise ShoalError(f"failed to read {path}: the parser process exited with an error; see the daemon log")
-    return parse_job_result(output)
+    try:
+        return parse_job_result(output)
+    except InvalidArgument:
+        if problems := json.loads(output).get("problems"):
+            raise InvalidFile(*msgspec.convert(problems, list[FileProblem])) from None
+        raise

@@ -3,6 +3,7 @@
 The file is untrusted and can refer to other files by path or symlink, so the process is chrooted to the project directory and
 runs as an unprivileged user. It reads two lines of JSON from stdin: the deployed secrets and configs, and the stack's stored
 variables. It writes one result to stdout, in the format of worker/images/child.py.
+An error also has `problems`, a list of FileProblem.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from common.compose.project import translate_project
 from common.compose.variables import StoredVariables
 from common.composefile.bind_mounts import first_relative_bind_source
 from common.composefile.contents import SECTIONS, read_secrets_and_configs
+from common.composefile.document import FileProblem, InvalidFile
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, legacy_normalized_services, normalize_project
 from common.composefile.preview_variables import check_preview_variables
@@ -134,7 +136,7 @@ def _find_kept_contents(compose: MergedComposeFiles, deployed: Collection[str]) 
 
 def _raise_errors(errors: Sequence[ComposeError], compose: MergedComposeFiles) -> None:
     if errors:
-        raise InvalidArgument("\n".join(map(compose.format_error, errors)))
+        raise InvalidFile(*map(compose.locate_error, errors))
 
 
 def _build_errors(compose: MergedComposeFiles) -> Iterator[ComposeError]:
@@ -175,8 +177,8 @@ def _confine(directory: str) -> None:
     os.setresuid(_UNPRIVILEGED_ID, _UNPRIVILEGED_ID, _UNPRIVILEGED_ID)
 
 
-def _encode_error(message: str) -> bytes:
-    return msgspec.json.encode({"error": InvalidArgument.code, "message": message})
+def _encode_error(message: str, problems: Sequence[FileProblem] = ()) -> bytes:
+    return msgspec.json.encode({"error": InvalidArgument.code, "message": message, "problems": problems})
 
 
 def _run_job(job: ReadComposeJob, deployed: Collection[str], stored: Mapping[str, Any]) -> Deployment:
@@ -195,6 +197,8 @@ def main() -> int:
         deployed = json.loads(sys.stdin.buffer.readline() or b"[]")
         stored = json.loads(sys.stdin.buffer.readline() or b"{}")
         result = msgspec.json.encode({"ok": _run_job(job, deployed, stored)})
+    except InvalidFile as error:
+        result = _encode_error(error.message, error.problems)
     except InvalidArgument as error:
         result = _encode_error(error.message)
     except MemoryError:
