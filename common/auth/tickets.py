@@ -19,23 +19,37 @@ from common.errors import Unavailable
 
 TICKETS_PATH = "/shoal/v1/tickets/{key}"  # a daemon calls its manager, which forwards to the leader
 TICKET_LIFETIME = 30.0  # seconds
+MAX_TICKETS_PER_HOLDER = 1000
 WRITE_TICKET_HEADER = "Shoal-Write-Ticket"
 _WRITE_TICKET_TARGET = "write"  # takes the place of the URL, so such a ticket authenticates nothing
 
 
 class AuthTicketStore:
-    """Maps the keys of unexpired tickets to their holders."""
+    """Maps the keys of unexpired tickets to their holders. A holder with too many loses their oldest."""
 
     def __init__(self) -> None:
         self._holders: dict[str, bytes] = {}
+        self._expiry_timers: dict[bytes, dict[str, asyncio.TimerHandle]] = {}  # by holder and key, oldest first
 
     def add(self, key: str, holder: bytes) -> None:
+        self.redeem(key)
         self._holders[key] = holder
-        asyncio.get_running_loop().call_later(TICKET_LIFETIME, self._holders.pop, key, None)
+        timers = self._expiry_timers.setdefault(holder, {})
+        timers[key] = asyncio.get_running_loop().call_later(TICKET_LIFETIME, self.redeem, key)
+        if len(timers) > MAX_TICKETS_PER_HOLDER:
+            self.redeem(next(iter(timers)))
 
     def redeem(self, key: str) -> bytes:
         """Consume a ticket and return its holder, or empty bytes if it is unknown, used or expired."""
-        return self._holders.pop(key, b"")
+        holder = self._holders.pop(key, None)
+        if holder is None:
+            return b""
+
+        timers = self._expiry_timers[holder]
+        timers.pop(key).cancel()
+        if not timers:
+            del self._expiry_timers[holder]
+        return holder
 
 
 def new_auth_ticket(url: str) -> tuple[str, str]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from aiohttp import web
 
 from common.api import http
@@ -21,19 +19,25 @@ class AuthTicketsApi:
         self._ticket_store = tickets.AuthTicketStore()
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.put(tickets.TICKETS_PATH, self.handle), web.delete(tickets.TICKETS_PATH, self.handle)]
+        return [web.put(tickets.TICKETS_PATH, self.add), web.delete(tickets.TICKETS_PATH, self.redeem)]
 
-    async def handle(self, request: web.Request) -> web.Response:
+    async def add(self, request: web.Request) -> web.Response:
         holder = await request.read()
-        if PEER_KEY not in request:  # the request is from the local daemon, not another manager
-            with suppress(Unavailable):  # this manager is the leader, or the leader runs an older release
-                return web.Response(
-                    body=await self._remote_managers.call_leader(
-                        request.method, request.path, holder, LEADER_REQUEST_TIMEOUT
-                    )
-                )
-        key = request.match_info["key"]
-        if request.method == "DELETE":
-            return web.Response(body=self._ticket_store.redeem(key))
-        self._ticket_store.add(key, holder)
+        if await self._forward_to_leader(request, holder) is None:
+            self._ticket_store.add(request.match_info["key"], holder)
         return http.empty_response()
+
+    async def redeem(self, request: web.Request) -> web.Response:
+        """Consume the ticket both here and on the leader, which also has it if only its response to `add` was lost."""
+        local_holder = self._ticket_store.redeem(request.match_info["key"])
+        leader_holder = await self._forward_to_leader(request, b"")
+        return web.Response(body=leader_holder or local_holder)
+
+    async def _forward_to_leader(self, request: web.Request, body: bytes) -> bytes | None:
+        """Return the leader's response, or None if this manager is the leader, or the leader is unavailable or too old."""
+        if PEER_KEY in request:  # another manager has forwarded it
+            return None
+        try:
+            return await self._remote_managers.call_leader(request.method, request.path, body, LEADER_REQUEST_TIMEOUT)
+        except Unavailable:
+            return None
