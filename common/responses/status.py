@@ -77,6 +77,12 @@ class DeployProblemJson(TypedDict):
     Build: int
     Commit: str
     RestrictingUser: str
+    Warnings: NotRequired[str]
+
+
+class AlertKeyJson(TypedDict):
+    Topic: str
+    About: str
 
 
 class CauseJson(TypedDict):
@@ -95,6 +101,7 @@ class ProblemJson(TypedDict):
     Text: str
     Remedy: str
     Cause: NotRequired[CauseJson]
+    Alert: NotRequired[AlertKeyJson]  # only with a Cause or a DeployProblem
 
 
 class BlockedFailoverJson(TypedDict):

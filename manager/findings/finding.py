@@ -133,13 +133,15 @@ class DeployProblemKind(StrEnum):
 class DeployProblem(NamedTuple):
     """Identifies a followed stack's problem for which a form of `stack sync` is the remedy, so that the dashboard can offer it.
 
-    `restricting_user` is the deploy user whose changes await approval, if any.
+    `restricting_user` is the deploy user whose changes await approval, if any. `warnings` are those of the checks that
+    block the commit, without the command that overrides them.
     """
 
     kind: DeployProblemKind
     build: int = 0
     commit: str = ""
     restricting_user: str = ""
+    warnings: str = ""
 
 
 class Finding(NamedTuple):
@@ -166,6 +168,13 @@ class Finding(NamedTuple):
     def node(self) -> str:
         """The name of the node that the text calls "this node", or ""."""
         return self.subject if self.kind.value.subject_type is SubjectType.NODE else ""
+
+    @property
+    def labeled_alert_subject(self) -> str:
+        """The subject of the finding's alert, which identifies it within its topic."""
+        subject = self.subject if self.alert_subject is None else self.alert_subject
+        label = self.kind.value.alert_label
+        return f"{subject} ({label})" if label else subject
 
     def to_doctor_finding(self) -> DoctorFinding:
         topic = self.kind.value.doctor_topic

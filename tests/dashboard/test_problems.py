@@ -16,6 +16,7 @@ from tests.harness.git_repository import GitRepository
 from tests.harness.ports import free_port
 from tests.harness.registry import docker_registry
 from tests.harness.services import SLEEP, Services
+from tests.harness.wait import until
 
 INITIAL_ROUTE = ""  # the fixture `page` starts at the overview
 PASSWORD = "hush-password"
@@ -112,6 +113,22 @@ def test_denied_pull_is_fixed_with_its_button(page: Page, shoald: Daemon, servic
     assert shoald.call_api("/shoal/v1/cluster/accounts") == []
 
 
+def test_active_alert_has_the_button_of_its_problem(
+    page: Page, shoald: Daemon, services: Services, registry: str
+) -> None:
+    added = shoald.shoal("notify", "add", "--after", "0s", "ops", f"http://127.0.0.1:{free_port()}/hook")
+    assert added.returncode == 0, added.stderr
+    shoald.docker("service", "create", "-d", "--name", "app", f"{registry}/app:1", *SLEEP)
+    until(lambda: "denied" in str(shoald.call_api("/shoal/v1/cluster/receivers")), "the alert is active")
+    open_route(page, "notify")
+    alerts = page.get_by_role("region", name="Active alerts")
+    expect(alerts).to_contain_text(f"{registry} denied access to an image of service app.")
+    expect(alerts.get_by_text("pull access denied")).to_be_hidden()
+    button(alerts, "Store credentials").click()
+    expect(page.get_by_role("dialog").get_by_label("Registry", exact=True)).to_have_value(registry)
+    shoald.shoal("notify", "rm", "ops")
+
+
 def test_followed_stack_gets_credentials_and_its_token_is_in_use(
     page: Page, shoald: Daemon, services: Services, registry: str, repository_url: str
 ) -> None:
@@ -155,6 +172,7 @@ def test_canary_is_approved_with_its_button(page: Page, shoald: Daemon, services
     services.until_running("shop", 2)
     shoald.shoal("service", "update", "-d", "--update-canary", "1", "--env-add", "NEW=1", "shop")
     problem = find_problem(page, "An update of service shop awaits approval.")
+    expect(page.locator(".overview-converging")).to_have_text("1 rollout in progress: shop (awaiting approval)")
     button(problem, "Approve").click()
     expect(page.locator(".toast")).to_contain_text("Approved.")
     expect(problem).to_have_count(0)

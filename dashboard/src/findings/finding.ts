@@ -9,6 +9,7 @@ export interface DeployProblem {
   Build: number;
   Commit: string;
   RestrictingUser: string;
+  Warnings?: string; // of the checks that block the commit
 }
 
 export interface Finding {
@@ -22,6 +23,7 @@ export interface Finding {
   InProgress: boolean; // part of every deploy, such as a service that is starting
   DeployProblem?: DeployProblem;
   Cause?: { Kind: string; Registry: string }; // see manager/state/status/causes.py
+  Alert?: { Topic: string; About: string }; // identifies the alert of a finding that has buttons
   isPreview?: boolean; // a preview's findings do not affect the cluster's status
 }
 

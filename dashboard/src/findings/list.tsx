@@ -36,6 +36,15 @@ function FindingText({ finding }: { finding: Finding }) {
   );
 }
 
+export function FindingItem({ finding }: { finding: Finding }) {
+  return (
+    <li>
+      <Status tone={findingTone(finding)} />
+      <FindingText finding={finding} />
+    </li>
+  );
+}
+
 /** Lists the cluster's findings, or those of one stack, with links to their subjects. */
 export function FindingList({ stack }: { stack?: string }) {
   const [isExpanded, setExpanded] = useState(false);
@@ -46,10 +55,7 @@ export function FindingList({ stack }: { stack?: string }) {
     <div class="findings">
       <ul>
         {(isExpanded ? list : list.slice(0, COLLAPSED_COUNT)).map((finding) => (
-          <li>
-            <Status tone={findingTone(finding)} />
-            <FindingText finding={finding} />
-          </li>
+          <FindingItem finding={finding} />
         ))}
       </ul>
       {list.length > COLLAPSED_COUNT && (

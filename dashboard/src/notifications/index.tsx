@@ -6,10 +6,10 @@ import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { RefreshButton } from "../ui/refresh-button";
 import { useFetch } from "../ui/data-hooks";
-import { Notice } from "../ui/notice";
 import { Table } from "../ui/table";
 import { runWithToast } from "../ui/toast";
 import { isNarrow } from "../ui/viewport";
+import { ActiveAlerts } from "./active-alerts";
 import { AddReceiverDialog } from "./add";
 import "./notifications.css";
 import { RECEIVERS_PATH, type Receiver, deliveryHealth, describeSubscription } from "./receivers";
@@ -37,7 +37,6 @@ export default function Notifications() {
     setAdding(false);
     void reload();
   };
-  const alerts = new Set((receivers ?? []).flatMap(({ Faults }) => Faults.map(({ Text }) => Text)));
   return (
     <>
       <PageHeader title="Notifications">
@@ -86,12 +85,7 @@ export default function Notifications() {
               },
             ]}
           />
-          {alerts.size > 0 && <h2 class="notifications-alerts">Active alerts</h2>}
-          {[...alerts].map((text) => (
-            <Notice key={text} tone="warn">
-              {text}
-            </Notice>
-          ))}
+          <ActiveAlerts receivers={receivers} />
         </>
       )}
     </>

@@ -42,7 +42,7 @@ export function DeployProblemView({ finding }: { finding: Finding }) {
   const [headline, advice] = explainDeployProblem(finding) ?? [];
   const reason = (
     <p class="stacks-text">
-      <Message text={finding.Text} />
+      <Message text={problem?.Warnings || finding.Text} />
     </p>
   );
   return (

@@ -220,7 +220,10 @@ def _finding_json(finding: Finding, visible_stacks: set[str]) -> ProblemJson:
             "Build": problem.build,
             "Commit": problem.commit,
             "RestrictingUser": problem.restricting_user,
+            "Warnings": problem.warnings,
         }
+    if kind.alert_topic and (finding.cause or finding.deploy_problem):
+        described["Alert"] = {"Topic": kind.alert_topic, "About": finding.labeled_alert_subject}
     if finding.cause:
         described["Cause"] = {"Kind": finding.cause.kind, "Registry": finding.cause.registry}
     return described

@@ -67,13 +67,10 @@ def build_alerts(findings: Iterable[Finding]) -> dict[str, Alert]:
 
 def _build_alert(finding: Finding) -> Alert:
     kind = finding.kind.value
-    subject = finding.subject if finding.alert_subject is None else finding.alert_subject
-    if kind.alert_label:
-        subject += f" ({kind.alert_label})"
     text = f"node {finding.node}: {finding.text}" if finding.node else finding.text
     return Alert(
         topic=kind.alert_topic,
-        subject=subject,
+        subject=finding.labeled_alert_subject,
         stack=finding.stack,
         level=finding.level,
         text=_remove_credentials(text)[:_MAX_TEXT_LENGTH],

@@ -116,7 +116,7 @@ async def test_failed_builds_do_not_outdate_a_review_and_approval_retries_them(
     repository.web = {"image": "web:2", "privileged": True}
     await leader.poll(60)
     (finding,) = stack_findings(manager.store.view(), leader.stack)
-    assert finding.deploy_problem == ("build_failed", 2, repository.commit, "alice")
+    assert finding.deploy_problem == ("build_failed", 2, repository.commit, "alice", "")
 
     assert await approve(manager, review) == 200
     await leader.poll(60)
