@@ -24,7 +24,7 @@ from cli.stack.confirm.confirmation import DeployStopped
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
 from common.compose.variables import SELECTION_VARIABLES, StoredVariables, split_variable_key
-from common.protocol.checkout_job import CheckoutJob, blocked_commit_advice
+from common.protocol.checkout_job import CheckoutJob
 
 
 def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None:
@@ -43,8 +43,8 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
             else:
                 _deploy(client, job, events)
     except DeployStopped as stop:
-        advice = blocked_commit_advice(job["stack"])
-        events.send_error("\n".join([*stop.reasons, advice]), is_blocked=True)
+        advice = f"Nothing was changed. If this is intended, run `shoal stack sync --yes {job['stack']}`."
+        events.send_error("\n".join([*stop.reasons, advice]), is_blocked=True, warnings=stop.summary)
     except ForeignPlatformError as error:
         events.send_error(error.message, needed_platform=error.platform)
     except MissingComposeFile as error:

@@ -34,13 +34,22 @@ class EventWriter(io.StringIO):
         return len(text)
 
     def send_error(
-        self, message: str, *, is_blocked: bool = False, needed_platform: str = "", field: str = "", code: str = ""
+        self,
+        message: str,
+        *,
+        is_blocked: bool = False,
+        warnings: str = "",
+        needed_platform: str = "",
+        field: str = "",
+        code: str = "",
     ) -> None:
         event: dict[str, Any] = {"Error": mask_credentials(self._mask(message))[:_MAX_TEXT_LENGTH]}
         if field:
             event["ErrorField"] = field
         if is_blocked:
             event["IsBlocked"] = True
+        if warnings:
+            event["BlockingWarnings"] = mask_credentials(self._mask(warnings))[:_MAX_TEXT_LENGTH]
         if code:
             event["ErrorCode"] = code
         if needed_platform:

@@ -307,6 +307,7 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     - `revision`: the revision that holds the deployed commit.
     - `author`: the name of the commit's author. Versions before 0.7.0 do not record it.
     - `blocked_commit`: the commit that a check has stopped, if that is the `error`.
+    - `blocking_warnings`: that `error` without its remedies. It is only displayed, so an older manager may drop it.
     - `confirmed_commit`: the blocked commit that `stack sync --yes` lets through. An attempt may fetch a later one instead.
     - `error_code`: the `ErrorCode` of `error`, if it has one. It only selects advice, so an older manager may drop it.
     - `log`, `log_size`: see manager/stacks/gitops/build_log.py.
@@ -331,6 +332,7 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     blocked_commit: str = ""
     confirmed_commit: str = ""
     error_code: str = ""
+    blocking_warnings: str = ""
 
 
 class StackSpec(Spec, frozen=True, kw_only=True):

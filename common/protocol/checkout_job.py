@@ -26,8 +26,3 @@ class CheckoutJob(TypedDict):
     finds_variables: NotRequired[bool]  # and its variables
     compose_files: NotRequired[str]  # replaces the stored COMPOSE_FILE in that report
     confirmed_commit: NotRequired[str]  # no check stops this commit
-
-
-def blocked_commit_advice(stack: str) -> str:
-    """Return the last line of the error of a commit that a check has blocked."""
-    return f"Nothing was changed. If this is intended, run `shoal stack sync --yes {stack}`."

@@ -98,3 +98,4 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     error_code: str = ""  # of the daemon's response that caused `error`
     needed_platform: str = ""  # `error` is that this manager cannot run a step for that platform
     is_blocked: bool = False  # `error` is that of a check which `stack sync --yes` overrides
+    blocking_warnings: str = ""  # that `error` without its remedies

@@ -20,7 +20,14 @@ from common.model.stack import CANCELED, StackBuild
 from common.protocol.gitops_api import BuildEvent, DeployCommitRequest
 from manager.controllers.runner import Controller
 from manager.stacks.gitops.build_log import BuildLog
-from manager.stacks.gitops.builds import find_attempt, finish_attempt, seconds_until_attempt, start_attempt, with_build
+from manager.stacks.gitops.builds import (
+    MAX_ERROR_LENGTH,
+    find_attempt,
+    finish_attempt,
+    seconds_until_attempt,
+    start_attempt,
+    with_build,
+)
 from manager.stacks.gitops.gitops import create_deploy_request, describe_unapproved_changes, read_variables_version
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, Store, StoreView
@@ -86,6 +93,7 @@ class _Attempt:
         self._error = "the build stopped without a result: see the daemon log of the leader"
         self._error_code = ""
         self._is_blocked = False
+        self._blocking_warnings = ""
         self._wakeup = asyncio.Event()
 
     def stop_if_canceled(self) -> None:
@@ -127,6 +135,7 @@ class _Attempt:
             self._error = event.error
             self._error_code = event.error_code
             self._is_blocked = event.is_blocked
+            self._blocking_warnings = event.blocking_warnings[:MAX_ERROR_LENGTH]
             self._log.append(f"ERROR: {event.error}\n")
         if event.source:
             if (
@@ -154,6 +163,7 @@ class _Attempt:
 
     def _with_result(self, stack: Stack, build: StackBuild) -> Stack:
         view = self._store.view()
-        stack = self._with_progress(stack, replace(build, finished_at=view.now, error_code=self._error_code))
+        build = replace(build, error_code=self._error_code, blocking_warnings=self._blocking_warnings)
+        stack = self._with_progress(stack, replace(build, finished_at=view.now))
         version = read_variables_version(view, stack)
         return finish_attempt(stack, build.attempt, self._error, view.now, version, is_blocked=self._is_blocked)

@@ -134,7 +134,7 @@ class DeployProblem(NamedTuple):
     """Identifies a followed stack's problem for which a form of `stack sync` is the remedy, so that the dashboard can offer it.
 
     `restricting_user` is the deploy user whose changes await approval, if any. `warnings` are those of the checks that
-    block the commit, without the command that overrides them.
+    block the commit, without their remedies.
     """
 
     kind: DeployProblemKind

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from common.model import Revision, Service, Stack
 from common.model.stack import FAILED, ROLLED_BACK, StackBuild
-from common.protocol.checkout_job import blocked_commit_advice
 from common.protocol.checkup import WARNING
 from common.protocol.gitops_api import CHANGED_HOST_KEY_ADVICE
 from common.reasons import ErrorCode
@@ -54,8 +53,9 @@ def _identify_build_problem(view: StoreView, stack: Stack, build: StackBuild) ->
     if has_lost_user(view, stack):
         return None
     if find_blocked_commit(stack):
-        warnings = build.error.removesuffix(f"\n{blocked_commit_advice(stack.spec.name)}")
-        return DeployProblem(DeployProblemKind.COMMIT_BLOCKED, build.number, build.source.commit, warnings=warnings)
+        return DeployProblem(
+            DeployProblemKind.COMMIT_BLOCKED, build.number, build.source.commit, warnings=build.blocking_warnings
+        )
     user = find_restricting_user(view, stack)
     return DeployProblem(DeployProblemKind.BUILD_FAILED, build.number, build.source.commit, user)
 

@@ -238,7 +238,7 @@ def test_unreadable_repository_and_blocked_commit_have_buttons(
         open_route(page, "stacks/shop")
         button(problem, "Deploy anyway").click()
         expect(page.get_by_role("dialog")).to_contain_text("SMTP")
-        expect(page.get_by_role("dialog")).not_to_contain_text("stack sync")
+        expect(page.get_by_role("dialog")).not_to_contain_text("shoal ")
         confirm(page, "Deploy anyway")
         expect_toast(page, f"Commit {commit} is deployed as revision 3")
 

@@ -28,9 +28,13 @@ class Removal(NamedTuple):
 
 
 class Finding(NamedTuple):
-    """Describes something that the user may not intend, and its remedy. With `in_plan`, a plan lists it in its notes."""
+    """Describes something that the user may not intend, and its remedy. With `in_plan`, a plan lists it in its notes.
+
+    `remedy` repeats the line of `text` that advises commands, which the dashboard leaves out.
+    """
 
     text: str
     severity: Severity = Severity.WARNING
     in_plan: bool = False
     removal: Removal | None = None
+    remedy: str = ""

@@ -30,9 +30,7 @@ def check_defaulted_variables(checkout: Checkout, stack: DeployedStack) -> list[
             continue
         if name in settings and _is_unset(compose, name) and _would_change(compose, settings[name], name, value):
             names_by_file[file].append(name)
-    return [
-        Finding(_describe(checkout.project.name, file, names), Severity.STOP) for file, names in names_by_file.items()
-    ]
+    return [_build_finding(checkout.project.name, file, names) for file, names in names_by_file.items()]
 
 
 def _index_settings(compose: MergedComposeFiles) -> dict[str, list[Any]]:
@@ -63,10 +61,11 @@ def _would_change(compose: MergedComposeFiles, settings: list[Any], name: str, v
         return True
 
 
-def _describe(stack: str, file: str, names: list[str]) -> str:
+def _build_finding(stack: str, file: str, names: list[str]) -> Finding:
     references = ", ".join(f"${{{name}}}" for name in names)
-    return (
+    reason = (
         f"{references} would be empty or get a default, although the imported {file} has another value: "
-        "an env_file sets no variables in compose files.\n"
-        f"Store the value for them too, as in `shoal env set .env:{names[0]} -p {stack}`."
+        "an env_file sets no variables in compose files."
     )
+    remedy = f"Store the value for them too, as in `shoal env set .env:{names[0]} -p {stack}`."
+    return Finding(f"{reason}\n{remedy}", Severity.STOP, remedy=remedy)

@@ -59,7 +59,7 @@ def check_local_values(checkout: Checkout, stack: DeployedStack) -> list[Finding
     reason = "has stored variables" if project.compose.variables.stored.values else "was deployed from another checkout"
     heading = f"Stack {project.name} {reason}, but these local values would change it:"
     remedy = "Store the stack's values with `shoal env set` or `shoal env import`, and remove the others."
-    return [Finding("\n".join([heading, *lines, remedy]))]
+    return [Finding("\n".join([heading, *lines, remedy]), remedy=remedy)]
 
 
 def _is_committed(checkout: Checkout, file: str) -> bool:

@@ -30,13 +30,14 @@ def check_split_variables(checkout: Checkout, _stack: DeployedStack) -> list[Fin
     for file, stored in imported.items():
         names = [name for name in stored if suppliers.get(name) == file and layers.env_files[name] != stored[name]]
         if names:
-            findings.append(Finding(_describe(checkout.project.name, file, names), Severity.STOP))
+            findings.append(_build_finding(checkout.project.name, file, names))
     return findings
 
 
-def _describe(stack: str, file: str, names: list[str]) -> str:
-    return (
-        f"{', '.join(names)} would have two values: compose files read the local {file}, and env_file reads the imported one.\n"
+def _build_finding(stack: str, file: str, names: list[str]) -> Finding:
+    reason = f"{', '.join(names)} would have two values: compose files read the local {file}, and env_file reads the imported one."
+    remedy = (
         f"Update the file from `shoal env ls -p {stack} --show-values`, "
         f"or store its values with `shoal env import -p {stack} {shlex.quote(file)}`."
     )
+    return Finding(f"{reason}\n{remedy}", Severity.STOP, remedy=remedy)

@@ -19,11 +19,13 @@ _ACCEPT_ADVICE = "Nothing was changed. If this is intended, run `shoal up --yes`
 
 
 class DeployStopped(CliError):
-    """A check has stopped a script that did not pass --yes."""
+    """A check has stopped a script that did not pass --yes. `summary` has the `reasons` without their remedies."""
 
-    def __init__(self, reasons: Sequence[str]) -> None:
+    def __init__(self, findings: Sequence[Finding]) -> None:
+        reasons = [*map(_format_warning, findings)]
         super().__init__("\n".join([*reasons, _ACCEPT_ADVICE]))
         self.reasons = reasons
+        self.summary = "\n".join(map(_format_without_remedy, findings))
 
 
 class Confirmation:
@@ -80,11 +82,11 @@ class Confirmation:
 
     def report(self, findings: Sequence[Finding]) -> None:
         """Print the warnings without asking. Raises CliError if the command has to stop."""
-        texts = [*map(_format_warning, self._take_new(_select(findings, Severity.ADVICE, *_WARNINGS)))]
+        warnings = self._take_new(_select(findings, Severity.ADVICE, *_WARNINGS))
         if self._stops_script(findings):
-            raise DeployStopped(texts)
-        for text in texts:
-            _warn(text)
+            raise DeployStopped(warnings)
+        for warning in warnings:
+            _warn(_format_warning(warning))
         if errors := _select(findings, Severity.ERROR):
             raise CliError(errors[0].text, EXIT_INVALID_COMPOSE)
 
@@ -100,6 +102,11 @@ class Confirmation:
 def _format_warning(finding: Finding) -> str:
     text = finding.removal.warning if finding.removal else finding.text
     return escape_controls_keep_newlines(text)
+
+
+def _format_without_remedy(finding: Finding) -> str:
+    remedy = escape_controls_keep_newlines(finding.remedy)
+    return _format_warning(finding).removesuffix(f"\n{remedy}")
 
 
 def _ask_about_removal(warning: str, services: Collection[str], *, continues_by_default: bool) -> bool:

@@ -117,4 +117,4 @@ def _describe_changes(cause: Cause, changes: Sequence[UnintendedChange]) -> Find
     text = "\n".join(map(escape_control_chars, lines))
     if cause.is_note:
         return Finding(f"WARNING: {text}", Severity.NOTE, in_plan=True)
-    return Finding(text, Severity.STOP if cause.stops_script else Severity.WARNING)
+    return Finding(text, Severity.STOP if cause.stops_script else Severity.WARNING, remedy=cause.remedy)
