@@ -19,7 +19,12 @@ from tests.released.corrections.host_firewall import (
 )
 from tests.released.corrections.host_items import deploy_site_of_one_node
 from tests.released.corrections.loopback_logs import deploy_log_senders
-from tests.released.corrections.low_disk import CACHE_FLAGS, drain_into_reserve, fill_disk_with_cached_image
+from tests.released.corrections.low_disk import (
+    CACHE_FLAGS,
+    drain_into_reserve,
+    fill_disk_with_cached_image,
+    replicate_into_reserve,
+)
 from tests.released.corrections.published_ports import (
     connect_over_ipv6,
     restart_after_host_process,
@@ -37,6 +42,7 @@ from tests.released.corrections.silent_nodes import (
     cut_off_site,
     report_dead_workers,
 )
+from tests.released.corrections.waiting_drains import update_during_drain
 from tests.released.freeze import DIRECTORY
 from tests.released.node import Node
 
@@ -81,6 +87,7 @@ CORRECTIONS = {
     "renewed-import": Correction("Renewed contexts", wrong="refused", right="imported"),
     "rotated-api": Correction("API certificate after a rotation", wrong="rejected", right="connected"),
     "rotated-connection": Correction("Connections after a rotation", wrong="open", right="closed"),
+    "rotated-tokens": Correction("Join tokens after a rotation", wrong="kept kept", right="replaced replaced"),
     "buildable-pull": Correction("Pulls of buildable images", wrong="skipped", right="pulled"),
     "pull-after-down": Correction("Pulls before a partial deploy", wrong="1", right="2", flags=_OWN_REGISTRY_AS_HUB),
     "moved-base": Correction("Current base images", wrong="1", right="2"),
@@ -130,6 +137,10 @@ CORRECTIONS = {
         "Scheduled backups to a directory", "missing", "found", scenario=schedule_backup_to_directory, workers=1
     ),
     "full-drain": Correction("Drains and the reserve", "filled", "waits", scenario=drain_into_reserve, workers=1),
+    "full-replica": Correction(
+        "Replicas and the reserve", "filled", "waits", scenario=replicate_into_reserve, workers=1
+    ),
+    "drain-update": Correction("Deploys during a drain", "stopped", "running", scenario=update_during_drain, workers=1),
     "full-cache": Correction("Cached images", "full", "freed", scenario=fill_disk_with_cached_image, flags=CACHE_FLAGS),
     "freed-port": Correction("Restart after a port conflict", "fails", "succeeds", scenario=restart_after_host_process),
     "dns-token": Correction("Repeated DNS provider", "erased", "kept", scenario=repeat_dns_provider),

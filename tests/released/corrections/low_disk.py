@@ -12,9 +12,17 @@ CACHE_FLAGS = ("--registry-caches", f"hub=http://{GIT_SERVER}")
 
 _MIB = 1 << 20
 _DRAIN_SPACE = 55 * _MIB  # enough for the image and its unpacked files
+_REPLICA_SPACE = 40 * _MIB  # enough for the compressed image
 _LARGE_IMAGE = "localhost:5000/large:1"
 _CACHED_REPOSITORY = "http://localhost:5000/v2/hub/app"
 _EVICTION_TIMEOUT = 200  # seconds; the cache keeps an image for two minutes after a pull
+
+
+def _push_large_image(node: Node) -> None:
+    manager = node.lab.hosts[0]
+    manager.docker("run", "--name", "large", IMAGE, "dd", "if=/dev/urandom", "of=/large", "bs=1M", "count=20")
+    manager.docker("commit", "large", _LARGE_IMAGE)
+    manager.docker("push", _LARGE_IMAGE)
 
 
 def drain_into_reserve(node: Node, name: str) -> str:
@@ -23,9 +31,7 @@ def drain_into_reserve(node: Node, name: str) -> str:
     cluster = node.lab.cluster
     manager.shoal("registry", "update", "--copies", "1")
     manager.docker("node", "update", "--availability", "pause", worker.name)
-    manager.docker("run", "--name", "large", IMAGE, "dd", "if=/dev/urandom", "of=/large", "bs=1M", "count=20")
-    manager.docker("commit", "large", _LARGE_IMAGE)
-    manager.docker("push", _LARGE_IMAGE)
+    _push_large_image(node)
     manager.docker("service", "create", "--detach", "--name", name, _LARGE_IMAGE, *SLEEP)
     cluster.until_running(name, 1)
 
@@ -40,6 +46,23 @@ def drain_into_reserve(node: Node, name: str) -> str:
         return "filled" if worker.docker("ps", "--quiet").strip() else ""
 
     cluster.until(find_outcome, "the task moves or waits", timeout=90)
+    return find_outcome()
+
+
+def replicate_into_reserve(node: Node, name: str) -> str:
+    """Push an image whose replica fits on the worker only if it takes reserved space."""
+    _, worker = node.lab.hosts
+    worker.run("dd", "if=/dev/zero", "of=/var/lib/shoal/rows", "bs=1M", "count=500")  # makes the reserve 30 MiB
+    worker.fill(leave=_REPLICA_SPACE)
+    _push_large_image(node)
+
+    def find_outcome() -> str:
+        if worker.used()[1] < 25 * _MIB:
+            return "filled"
+        report = node.run_shell(name, "shoal doctor || true")
+        return "waits" if f"free disk space on {worker.name}, or add a node" in report else ""
+
+    node.lab.cluster.until(find_outcome, "the replica is stored or waits", timeout=90)
     return find_outcome()
 
 
