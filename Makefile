@@ -12,28 +12,17 @@ GUARDED_PYTEST := $(PYTEST) -p tests.harness.rerun -o faulthandler_timeout=900 -
 PARALLEL := --dist loadfile --no-loadscope-reorder --max-worker-restart 2
 CONSTRAINTS := PIP_CONSTRAINT=packaging/constraints.txt
 
+# Lists the files in the suites $(2) that have the marker $(1). With `pytest -m`, every worker would import the others too.
+marked = $(sort $(shell grep -rlwF --include='test_*.py' --exclude-dir=node_modules pytest.mark.$(1) $(2:%=tests/%)))
+
 # The directories of `make test`, and those with a target of their own. `make test-integration` runs all others.
 QUICK_SUITES := smoke lint simulation unit
 # The long simulations and exhaustive checks in the quick suites. `make test-simulations` runs them.
-LONG_TESTS := $(addprefix tests/simulation/,advice data_safety disturbances sequences variables test_autoscale.py test_bad_releases.py \
-    test_combined.py test_compose_import.py test_deploy_model.py test_fencing.py test_fencing_sole_manager.py test_loops.py \
-    test_raft.py test_raft_injected_bugs.py \
-    test_raft_restored_disks.py test_stacks.py test_volume_data.py) \
-    $(addprefix tests/unit/,scaling manager/api/test_field_policy.py manager/api/test_stack_isolation.py \
-    worker/test_project_content_properties.py)
+LONG_TESTS = $(call marked,long,$(QUICK_SUITES))
 # The long integration tests that `make test-labs` runs before a release. Those of fencing and of earlier releases stay in CI.
-LONG_LABS := $(patsubst %,tests/integration/test_%.py, \
-    autoscale backup_repo_sync backup_series bad_releases cli_mistakes cluster_access cluster_backups cluster_encryption \
-    cluster_host_changes cluster_lock cluster_members cluster_over_ssh cluster_recovery compose_commands compose_parity \
-    compose_push dashboard_domain_cluster dashboard_domain_versions data_path database database_replication demo development_keys development_up \
-    disk_space encryption etcd_cluster \
-    etcd_faults failover_offline followed_builds killed_client lab lab_scenario lost_tasks manual manual_cluster \
-    notify_outage opening_examples preview_absent_node preview_builds preview_isolation preview_web project_paths rebalance reboot \
-    remote_containers returning_nodes shared_cache ssh two_server_fencing untrusted_manager up_cluster up_transfer \
-    upgrade vpn_sidecar web_cluster) \
-    tests/comparison/test_comparison.py tests/soak/chaos tests/soak/kills
+LONG_LABS = $(call marked,long,comparison conformance integration soak)
 # The tests in tests/released that CI leaves to `make test-released`. The gate also runs the older releases' scripts.
-LONG_RELEASED := $(patsubst %,tests/released/test_%.py,0_3_0 0_4_0 0_5_0 0_6_0 build_upgrade unchanged_images)
+LONG_RELEASED = $(call marked,long,released)
 SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
@@ -113,7 +102,7 @@ test-promises:
 	    $$(grep '^tests/' tests/gate.txt)
 
 # Playwright cannot share a process with asynchronous tests.
-BROWSER_LABS := tests/dashboard/test_first_site.py tests/dashboard/test_team_domain.py
+BROWSER_LABS = $(call marked,browser_lab,dashboard)
 test-first-site:
 	@packaging/setup databases
 	@packaging/setup browser
@@ -238,8 +227,8 @@ test-haproxy:
 	@packaging/dashboard
 	$(PYTEST) tests/release/browser
 	$(PY) -m tests.release.distributions.haproxy .venv/haproxy
-	PATH=$(CURDIR)/.venv/haproxy:$$PATH $(PYTEST) tests/release/browser tests/unit/worker/proxy tests/conformance/test_admitted_specs.py \
-	    $(patsubst %,tests/integration/test_web%.py,_access _lifecycle _log _retries _settings _transparency) tests/integration/test_web.py
+	PATH=$(CURDIR)/.venv/haproxy:$$PATH $(PYTEST) tests/release/browser tests/unit/worker/proxy \
+	    $(call marked,debian_haproxy,conformance integration)
 
 # Runs random user commands on fresh seeds, in virtual time and in the lab.
 test-sequences: setup
@@ -297,10 +286,7 @@ test-postgres-ha:
 	$(PY) -m pytest -q tests/databases/test_postgres_ha.py
 
 # Runs integration tests in an emulated machine with cgroup v2.
-CGROUP_V2_TESTS := $(addprefix tests/integration/,test_fencing_watchdog.py test_build_limits.py \
-    $(addprefix test_containers.py::test_,lifecycle_states_and_status_codes timed_out_health_check_leaves_no_child_running \
-    resource_limits_are_applied_and_updated update_removes_cpu_and_pids_limits update_removes_device_io_limits \
-    ulimit_above_host_maximum_is_clamped_with_a_warning container_resources_are_released_before_die_event))
+CGROUP_V2_TESTS = -m cgroup_v2 $(call marked,cgroup_v2,integration)
 test-cgroup-v2:
 	@packaging/setup vms
 	SSL_CERT_FILE=/dev/null $(PY) -m tests.vms.guest -v $(CGROUP_V2_TESTS)

@@ -16,6 +16,8 @@ from tests.comparison.targets import start_targets
 from tests.harness.daemon import REPO
 from tests.harness.plugins import PLUGINS
 
+pytestmark = pytest.mark.long
+
 SEEDS = (3, 4, 7)
 LENGTH = 20
 DEVELOPMENT_SEQUENCE = (

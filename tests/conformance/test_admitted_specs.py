@@ -45,6 +45,8 @@ from worker.proxy.process import parse_first_alert
 from worker.proxy.sites import build_proxy_sites, compute_task_weights
 from worker.proxy.slots import ServerSlots, assign_server_slots
 
+pytestmark = pytest.mark.debian_haproxy
+
 BASE_SPEC = ServiceSpec(name="shop", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox")))
 SECRET_ID, CONFIG_ID = "key", "page"  # also their names
 LONGEST_HOSTNAME = ".".join(["a" * 63] * 3 + ["b" * 61])

@@ -32,7 +32,7 @@ from tests.harness.wait import until
 from tests.projects.gallery import EXAMPLE, gallery_images
 from tests.projects.mirror import MIRROR_URL, start_mirror
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.browser_lab, pytest.mark.slow]
 
 DOMAIN = "gallery.example.com"
 SECOND_DOMAIN = "django.example.com"

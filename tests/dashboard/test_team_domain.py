@@ -24,7 +24,7 @@ from tests.harness.machine import run
 from tests.harness.wait import until
 from tests.harness.webhooks import call_webhook
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.browser_lab, pytest.mark.slow]
 
 PHONE = {"viewport": {"width": 390, "height": 844}, "is_mobile": True, "has_touch": True}
 STACK = "shop"

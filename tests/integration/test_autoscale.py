@@ -3,9 +3,13 @@
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.harness.daemon import Daemon
 from tests.harness.services import FAST_RESTART_FLAGS, Services
 from tests.harness.wait import until
+
+pytestmark = pytest.mark.long
 
 BUSY = "while :; do [ -e /load/on ] || sleep 1; done"
 

@@ -40,6 +40,8 @@ from worker.storage.backups.restic_proxy import ResticProxy
 from worker.storage.replication import steps
 from worker.volumes.local import LocalVolumeStore
 
+pytestmark = pytest.mark.long
+
 PATH, TAG = "/volumes/data", "cluster-1"
 
 

@@ -18,6 +18,8 @@ from worker.host.events import EventBus
 from worker.peers.client import PeerClient
 from worker.volumes.local import LocalVolumeStore
 
+pytestmark = pytest.mark.long
+
 
 class Node:
     """Backs up the volume `data` with the real restic, without a daemon."""

@@ -13,7 +13,7 @@ from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.harness.load import LoadResults, load
 from tests.harness.wait import until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.long, pytest.mark.slow]
 
 REQUEST = "GET / HTTP/1.0\r\nHost: shop.internal"
 PORTS = {"route": 80, "port": 8081, "volume": 8082}

@@ -12,6 +12,8 @@ from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.cgroup_v2
+
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:

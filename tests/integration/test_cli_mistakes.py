@@ -18,6 +18,8 @@ from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 COMPOSE_FILE = """
 x-base: &base {image: busybox, pull_policy: never, stop_signal: SIGKILL, command: sh -c 'echo started; sleep 100000'}
 services:

@@ -9,6 +9,8 @@ from tests.harness.lab import lab
 from tests.harness.servers import Laptop, Servers, start_sshd
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def servers() -> Iterator[Servers]:

@@ -11,6 +11,8 @@ from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, DaemonCluster, daemon_cl
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 BACKUP_TIMEOUT = 120  # seconds; a scheduled backup runs restic several times, and each run derives the key again
 
 

@@ -23,6 +23,8 @@ from tests.integration.test_encryption import (
 )
 from tests.integration.test_overlay import container_address, fetch, fetch_published
 
+pytestmark = pytest.mark.long
+
 COMPOSE_FILE = f"""
 name: shop
 x-server: &server

@@ -11,6 +11,8 @@ from tests.harness.images import busybox_archive
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 from tests.harness.services import SLEEP
 
+pytestmark = pytest.mark.long
+
 PORT = 2377
 DISK = "/var/lib/shoal"
 

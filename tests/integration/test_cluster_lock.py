@@ -18,6 +18,8 @@ from tests.harness.services import Services
 from tests.harness.wait import until
 from worker.membership.stand_in import StandInCertificateFile
 
+pytestmark = pytest.mark.long
+
 LOCKED = (
     'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.'
 )

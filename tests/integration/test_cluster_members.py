@@ -11,6 +11,8 @@ from tests.harness.daemon import Daemon
 from tests.harness.services import Services
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[DaemonCluster]:

@@ -1,7 +1,11 @@
 """Goes from bare servers to a running application through a real sshd. tests/servers covers interruptions, NAT and firewalls."""
 
+import pytest
+
 from tests.harness.servers import bare_servers
 from tests.harness.wait import until
+
+pytestmark = pytest.mark.long
 
 
 def test_two_commands_deploy_to_bare_servers() -> None:

@@ -17,6 +17,8 @@ from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, daemon_cluster
 from tests.harness.daemon import TMPFS_DIR, Daemon, daemon
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 REGISTRY_FLAGS = "--registry", "localhost:5000"
 IMAGE = "localhost:5000/shop/db:1"
 SECRET = "correct horse battery staple"

@@ -13,6 +13,8 @@ from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 COMPOSE = """
 name: shop
 x-defaults: &defaults {image: busybox, pull_policy: never, stop_signal: KILL}

@@ -17,7 +17,7 @@ from tests.harness.images import archive, busybox_archive, busybox_layer, layer
 from tests.harness.plugins import requires_plugin
 from tests.harness.wait import until
 
-pytestmark = requires_plugin("compose")
+pytestmark = [pytest.mark.long, requires_plugin("compose")]
 
 DATA = REPO / "tests" / "data" / "beside"
 FILES = {

@@ -9,6 +9,8 @@ from tests.harness.daemon import daemon
 from tests.harness.laptop import DEVELOPMENT_FLAGS, Laptop
 from tests.harness.registry import docker_registry
 
+pytestmark = pytest.mark.long
+
 IMAGE = "127.0.0.1:5999/team/app"
 
 

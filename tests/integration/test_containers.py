@@ -81,6 +81,7 @@ def test_failed_start_is_recorded_in_state(shoald: Daemon) -> None:
     assert "executable file not found" in state["Error"]
 
 
+@pytest.mark.cgroup_v2
 def test_lifecycle_states_and_status_codes(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "web", *SLEEP)
     assert inspect(shoald, "web")["State"]["Status"] == "created"
@@ -243,6 +244,7 @@ def test_a_slow_health_check_times_out(shoald: Daemon) -> None:
     assert inspect(shoald, "hc")["State"]["Health"]["Log"][-1]["Output"] == "Health check exceeded timeout (100ms)"
 
 
+@pytest.mark.cgroup_v2
 def test_timed_out_health_check_leaves_no_child_running(shoald: Daemon) -> None:
     check = ["--health-cmd", "test -e /probed || { touch /probed; sleep 4321; true; }"]
     shoald.docker("run", "-d", "--name", "hc", *check, "--health-interval", "100ms", "--health-timeout", "1s", *SLEEP)
@@ -285,6 +287,7 @@ def test_very_low_nofile_ulimit_works(shoald: Daemon) -> None:
     )
 
 
+@pytest.mark.cgroup_v2
 def test_resource_limits_are_applied_and_updated(shoald: Daemon) -> None:
     flags = [
         "--memory",
@@ -319,6 +322,7 @@ def test_resource_limits_are_applied_and_updated(shoald: Daemon) -> None:
     assert inspect(shoald, "lim")["HostConfig"]["PidsLimit"] == 0
 
 
+@pytest.mark.cgroup_v2
 def test_update_removes_cpu_and_pids_limits(shoald: Daemon) -> None:
     shoald.docker("run", "-d", "--name", "quota", "--cpu-quota", "-1", *SLEEP)
     shoald.docker("update", "--cpu-quota", "50000", "--pids-limit", "20", "quota")
@@ -331,6 +335,7 @@ def test_update_removes_cpu_and_pids_limits(shoald: Daemon) -> None:
     assert (group.controller_dir("pids") / "pids.max").read_text() == "max\n"
 
 
+@pytest.mark.cgroup_v2
 def test_update_removes_device_io_limits(shoald: Daemon) -> None:
     disk = next((device for name in os.listdir("/sys/block") if (device := Path("/dev", name)).is_block_device()), None)
     if disk is None:
@@ -357,6 +362,7 @@ def test_update_removes_device_io_limits(shoald: Daemon) -> None:
     assert limits.read_text() == ""
 
 
+@pytest.mark.cgroup_v2
 def test_ulimit_above_host_maximum_is_clamped_with_a_warning(shoald: Daemon) -> None:
     created = json.loads(
         shoald.curl(
@@ -638,6 +644,7 @@ def test_docker_py_drives_a_container(shoald: Daemon) -> None:
         client.close()
 
 
+@pytest.mark.cgroup_v2
 def test_container_resources_are_released_before_die_event(shoald: Daemon) -> None:
     """After `die`, clients expect to remove the container and its network, and to reuse its port."""
     client = shoald.client()

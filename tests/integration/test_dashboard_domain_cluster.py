@@ -21,6 +21,8 @@ from tests.harness.file_search import files_containing
 from tests.harness.lab import ClusterLab, lab
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def cluster_lab() -> Iterator[ClusterLab]:

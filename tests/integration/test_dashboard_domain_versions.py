@@ -10,7 +10,7 @@ from tests.harness.dashboard_domain import HOSTNAME, lab_dashboard_domain, memor
 from tests.harness.release import VersionedHost, VersionedLab, booted_lab
 from tests.harness.wait import until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.long, pytest.mark.slow]
 
 RELEASE = "7591a162"  # 0.7.0
 

@@ -14,6 +14,8 @@ from tests.harness import api
 from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.integration.test_overlay import network, service
 
+pytestmark = pytest.mark.long
+
 
 def request_checkup(cluster: ClusterLab, **body: object) -> Any:
     return api.request_json(

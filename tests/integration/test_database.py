@@ -16,6 +16,8 @@ from examples.lab.host import REPO, Host
 from tests.harness.images import archive, busybox_layer, layer
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 
+pytestmark = pytest.mark.long
+
 PORT = 2379
 TIMEOUT = 300  # seconds; allows for an overloaded machine
 PUBLISH_PORT_YAML = f"services: {{db: {{ports: ['{PORT}:{PORT}']}}}}\n"

@@ -14,6 +14,8 @@ from tests.harness.cluster import DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 DISK = Path("/var/tmp")
 _HOST_DIRECTORIES = [directory for directory in ("/usr", "/lib", "/lib64") if Path(directory).exists()]
 _TRANSFER_SCRIPT = """

@@ -17,6 +17,8 @@ from examples.lab.layout import Folder, LabError
 from tests.harness.lab import traces
 from tests.harness.unprivileged import user_session
 
+pytestmark = pytest.mark.long
+
 CLUSTER_DEMO = "examples/demo/run"
 SINGLE_NODE_DEMO = "examples/demo/single"
 FALLBACK_NOTE = "This machine cannot host three nodes"

@@ -17,6 +17,8 @@ from tests.harness.daemon import Daemon, daemon
 from tests.harness.laptop import BUSYBOX, DEVELOPMENT_FLAGS, Laptop
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 IDLE = {**BUSYBOX, "command": "sleep 999"}
 SERVER = {**BUSYBOX, "command": ["sh", "-c", "echo hello >/index.html; exec httpd -f -h /"]}
 

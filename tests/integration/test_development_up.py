@@ -13,6 +13,8 @@ from tests.harness.daemon import daemon
 from tests.harness.laptop import BUSYBOX, DEVELOPMENT_FLAGS, Laptop, debug, edit_while_attached, set_up
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 
 def test_attached_up_stops_on_interrupt_frees_its_port_and_follows_broken_code(tmp_path: Path) -> None:
     with daemon(*DEVELOPMENT_FLAGS, start=False) as shoald:

@@ -11,6 +11,8 @@ from examples.lab.hosts import Host
 from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.soak.deploys.project import ChangingProject
 
+pytestmark = pytest.mark.long
+
 IMAGE_SIZE = 1 << 20
 
 

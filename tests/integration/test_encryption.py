@@ -17,6 +17,8 @@ from tests.harness.sniff import FrameCounts, capture_frames
 from tests.harness.warm import without_network_repair
 from tests.integration.test_overlay import container_address, fetch, fetch_each, network, service
 
+pytestmark = pytest.mark.long
+
 DEVICE, KEY_FILE = "wg-shoal", "/run/shoal/network/wireguard.json"
 PLAINTEXT = f"secret-{os.urandom(8).hex()}"  # the response body of every task
 # Sends a forged plaintext frame to the VXLAN port, as a node on an unencrypted network would.

@@ -10,6 +10,8 @@ from tests.harness.etcd import EtcdCluster, etcd
 from tests.harness.services import Services
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 STORE_PATH = "/shoal/v1/cluster/store"
 
 

@@ -20,6 +20,8 @@ from tests.harness.logs import Recorder, etcd_log
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 
+pytestmark = pytest.mark.long
+
 Replica = tuple[EtcdLog, Recorder]
 
 

@@ -14,6 +14,8 @@ from tests.harness.lab import ClusterLab, call_host_api, service_containers
 from tests.harness.lab import lab as start_lab
 from tests.harness.machine import run
 
+pytestmark = pytest.mark.long
+
 REGISTRY = "10.77.0.1:5002"  # on the lab's bridge
 IDLE = {"command": "sleep 9999", "stop_signal": "SIGKILL"}
 

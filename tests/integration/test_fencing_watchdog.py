@@ -25,6 +25,8 @@ from worker.storage.fencing.deadline_file import (
 from worker.storage.fencing.guard import WAKE_FIFO
 from worker.storage.fencing.lease import seconds_since_boot
 
+pytestmark = pytest.mark.cgroup_v2
+
 FAR_DEADLINE = 3600.0
 _SURVIVE_SIGTERM_SCRIPT = (
     "trap 'echo heard >>$0' TERM; (sleep 3600 & wait) & echo ready >$0; while :; do sleep 0.05; done"

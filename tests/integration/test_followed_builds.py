@@ -11,6 +11,8 @@ from tests.harness.git_server import git_server
 from tests.harness.lab import lab
 from tests.harness.machine import run
 
+pytestmark = pytest.mark.long
+
 PASSWORD = "hush-hush-hush"
 
 

@@ -12,6 +12,8 @@ from tests.harness.images import busybox_archive
 from tests.harness.wait import until
 from tests.integration.test_compose_commands import Project
 
+pytestmark = pytest.mark.long
+
 # After its stop signal, `web` keeps running until the test opens the gate.
 COMPOSE = """
 name: shop

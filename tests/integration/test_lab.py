@@ -16,6 +16,8 @@ from tests.harness.lab import lab as make
 from tests.harness.machine import cgroup_directories, run
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 _SLEEP = ("sleep", "100000")
 _NAMESPACES = ("net", "pid", "mnt", "uts", "ipc", "cgroup")
 

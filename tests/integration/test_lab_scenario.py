@@ -12,6 +12,8 @@ from tests.harness.etcd import etcd
 from tests.harness.lab import ClusterLab, lab
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def lab_cluster(tmp_path: Path) -> Iterator[ClusterLab]:

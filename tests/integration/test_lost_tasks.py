@@ -19,6 +19,8 @@ from tests.integration.test_overlay import HOSTNAME_TEMPLATE, WEB, fetch_each, f
 from worker.network.liveness.connections import abort_lost_sockets
 from worker.network.liveness.losses import LostAddress
 
+pytestmark = pytest.mark.long
+
 ECHO = ("nc", "-ll", "-p", "7", "-e", "cat")
 REQUESTS = 6  # two for each task
 

@@ -14,6 +14,8 @@ from tests.harness.manual import GALLERY_PAGE, WELCOME_PAGE, Reader, manual_lab
 from tests.harness.manual_gallery import DOMAIN, GalleryReader
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 HTTP_STATUS = "curl --output /dev/null --write-out '%{http_code} %{redirect_url}'"
 READ_TITLE = "shoal exec web cat index.html"
 COMMIT = "git -c user.name=me -c user.email=me@example.com commit -qam change; git update-server-info"

@@ -13,6 +13,8 @@ from tests.harness.manual import DATABASE_DUMP, Reader, manual_lab
 from tests.harness.manual_gallery import STORE_VARIABLES, GalleryReader
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 SCRAPE = "curl --silent --unix-socket /run/shoal/shoal.sock http://localhost/metrics"
 READ_NOTE = "shoal exec web cat /srv/media/note.txt"
 DATABASE_FILE = "/var/lib/postgresql/data/test.txt"

@@ -16,7 +16,7 @@ from tests.harness.file_search import files_containing
 from tests.harness.letterbox import NotificationSink
 from tests.harness.wait import until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.long, pytest.mark.slow]
 
 
 @contextmanager

@@ -11,6 +11,8 @@ from tests.harness.manual import Reader, manual_lab
 from tests.harness.manual_gallery import command_with_private_directory
 from tests.harness.reference_pages import FEATURE_PAGES, read_opening
 
+pytestmark = pytest.mark.long
+
 RUNNABLE_PAGES = [page for page in FEATURE_PAGES if "```sh\n" in read_opening(page)]
 
 

@@ -2,8 +2,12 @@
 
 from pathlib import Path
 
+import pytest
+
 from examples.lab.hosts import Host
 from tests.harness.lab import call_host_api, lab, service_containers
+
+pytestmark = pytest.mark.long
 
 STACK = "shop-pr-7"
 SERVICE = f"{STACK}_web"

@@ -15,6 +15,8 @@ from tests.harness.images import busybox_archive
 from tests.harness.plugins import DockerCli, requires_plugin
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 REGISTRY = "localhost:5000"
 OWN = f"{REGISTRY}/shop-pr-1/web"
 USERS = {

@@ -15,6 +15,8 @@ from examples.lab.hosts import Host
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 COMPOSE_FILE = """
 x-defaults: &defaults
   image: busybox

@@ -14,7 +14,7 @@ from tests.harness.pebble import pebble
 from tests.harness.served_certificate import served_certificate
 from tests.harness.wait import until
 
-pytestmark = pytest.mark.usefixtures("services")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("services")]
 
 # Responds with the request's headers.
 SERVER = r"""

@@ -14,6 +14,8 @@ from tests.harness.lab import call_host_api, lab
 from tests.harness.wait import until
 from tests.projects.project import Project, Target
 
+pytestmark = pytest.mark.long
+
 IDLE = "image: busybox, pull_policy: never, command: sleep 9999, stop_signal: SIGKILL, restart: always"
 
 

@@ -15,6 +15,8 @@ from tests.harness.lab import call_host_api, lab
 from tests.harness.services import SLEEP
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[DaemonCluster]:

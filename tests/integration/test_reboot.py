@@ -3,9 +3,13 @@
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from examples.lab.host import Host
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 from tests.harness.load import load
+
+pytestmark = pytest.mark.long
 
 COMPOSE_FILE = """
 x-writer: &writer

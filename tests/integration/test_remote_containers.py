@@ -18,6 +18,8 @@ from tests.harness.lab import lab as make
 from tests.harness.wait import until
 from worker.api.tunnel import usage
 
+pytestmark = pytest.mark.long
+
 CREATE = ("service", "create", "--detach", "--stop-grace-period", "100ms", "--constraint", "node.role==worker")
 PROGRAM = ("sh", "-c", "echo started; echo wrong >&2; exec sleep 100000")
 

@@ -9,6 +9,8 @@ from examples.lab.hosts import Host
 from examples.lab.layout import LabError
 from tests.harness.lab import ClusterLab, call_host_api, lab
 
+pytestmark = pytest.mark.long
+
 DAY = 86400
 
 

@@ -20,6 +20,8 @@ from tests.harness.lab import lab as make
 from tests.harness.upstream import UPSTREAM, Upstream, upstream
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 PRIVATE_REGISTRY = f"{OUTSIDE}:5001"
 CREDENTIALS = ("me", "right")
 MEGABYTE = 1_000_000

@@ -13,6 +13,8 @@ from examples.lab.host import REPO
 from tests.harness.lab import lab
 from tests.harness.servers import Laptop, Servers, start_sshd
 
+pytestmark = pytest.mark.long
+
 PLATFORMS = ["linux", "darwin", "win32"]
 INSTALL_SCRIPT = f"""
 mount -t tmpfs tmpfs /usr/local

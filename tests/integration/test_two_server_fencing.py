@@ -14,6 +14,8 @@ from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.harness.write_log import has_replica, written_lines
 from worker.storage.fencing.lease import seconds_since_boot
 
+pytestmark = pytest.mark.long
+
 FAILOVER_AFTER = 30  # seconds
 OUTAGE = FAILOVER_AFTER + 5  # seconds
 MAX_PAUSE = 3  # seconds between two writes; fencing would pause the task for most of the outage

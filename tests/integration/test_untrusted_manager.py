@@ -8,6 +8,8 @@ from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 
+import pytest
+
 from common.identity.csr import generate_key_and_csr
 from common.identity.tls import PeerIdentity
 from common.identity.token import JoinToken, make_join_token
@@ -19,6 +21,8 @@ from tests.harness.manual import Reader
 from tests.harness.pebble import Pebble, pebble
 from tests.harness.root_certificates import CertificatePair, make_root_ca
 from tests.harness.wait import until
+
+pytestmark = pytest.mark.long
 
 SET_UP = """\
 shoal cluster api enable

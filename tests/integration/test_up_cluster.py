@@ -10,6 +10,8 @@ from tests.harness.file_watch import running_watch, write_project_file
 from tests.harness.lab import ClusterLab, call_host_api, lab, tasks_on
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.long
+
 COMPOSE_FILE = """
 services:
   web:

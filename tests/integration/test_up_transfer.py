@@ -15,6 +15,8 @@ from tests.harness.link import Link, link_to
 from tests.harness.wait import until
 from tests.projects.project import Project, Target
 
+pytestmark = pytest.mark.long
+
 IDLE = "command: sleep 9999, stop_signal: SIGKILL, deploy: {update_config: {monitor: 1ms, order: stop-first}}"
 LARGE = 500_000  # bytes
 DOCKERFILE = """

@@ -19,6 +19,8 @@ from tests.harness.services import SLEEP
 from tests.harness.wait import until
 from tests.soak.chaos.clients import OutcomeUnknown, RequestNotSent, call_api
 
+pytestmark = pytest.mark.long
+
 INSPECT_SERVICE_COMMAND = ("curl", "-sS", "--unix-socket", "/run/shoal/shoal.sock", "http://shoal/services/web")
 _SERVICE_SPEC_HEADER = "class ServiceSpec(Spec, frozen=True, kw_only=True):\n"
 NEWER_VERSION_PATCHES = {  # code that the newer version appends to each module

@@ -22,7 +22,7 @@ from tests.harness.images import archive, busybox_layer, layer
 from tests.harness.lab import ClusterLab, lab, service_containers
 from tests.harness.wait import until
 
-pytestmark = pytest.mark.needs("wg", "wireguard-go", "tcpdump")
+pytestmark = [pytest.mark.long, pytest.mark.needs("wg", "wireguard-go", "tcpdump")]
 
 IMAGE = "wireguard:latest"
 PORT = 51899

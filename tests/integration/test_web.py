@@ -14,6 +14,8 @@ from tests.harness.services import WEB, Services
 from tests.harness.wait import until
 from worker.network.services.closed_flows import CLOSED_FLOW_TIMEOUT
 
+pytestmark = pytest.mark.debian_haproxy
+
 SHOP_ROUTE = {"Host": "shop.example.com", "Port": 80}
 
 

@@ -13,6 +13,8 @@ from tests.harness.machine import run
 from tests.harness.webproxy import LOOPBACK_ADDRESS, ProxyTestbed, client_pinned_to, proxy_testbed, service
 from worker.proxy.plan import ProxyInputs
 
+pytestmark = pytest.mark.debian_haproxy
+
 HOST, SHOP_URL = "shop.example.com", "https://shop.example.com/"
 TOM = "tom:{SHA}U5lVQVt3jUxILaL251beisJ5kRY="  # the password is "pa ss"
 APP_ORIGIN = "https://app.example.com"

@@ -12,6 +12,8 @@ from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.harness.pebble import Pebble, pebble
 from tests.harness.services import WEB
 
+pytestmark = pytest.mark.long
+
 ROUTES_PATH = "/shoal/v1/cluster/web"
 DNS_HOOK_PATH = "etc/proof"
 DNS_HOOK_SCRIPT = """#!/bin/sh

@@ -39,6 +39,8 @@ from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
 from worker.proxy.plan import ProxyInputs
 from worker.proxy.runtime_api import HAProxyClient
 
+pytestmark = pytest.mark.debian_haproxy
+
 SHOP_ROUTE = WebRoute(host="shop.example.com")
 URL = "https://shop.example.com/"
 TASK_ADDRESSES = tuple(f"127.0.1.{number}" for number in range(1, 5))

@@ -5,10 +5,14 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from common.model import WebRoute
 from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, proxy_testbed, service
 from worker.proxy.version import check_haproxy_version
+
+pytestmark = pytest.mark.debian_haproxy
 
 SHOP_URL = "https://shop.example.com"
 

@@ -16,6 +16,8 @@ from worker.proxy.local_ca import make_placeholder_certificate
 from worker.proxy.retries import MAX_RETRIES
 from worker.proxy.version import check_haproxy_version
 
+pytestmark = pytest.mark.debian_haproxy
+
 each_http_version = pytest.mark.parametrize("version", ["--http1.1", "--http2"])
 
 

@@ -13,6 +13,8 @@ from common.protocol.wire import WebSettings
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
 from worker.proxy.plan import ProxyInputs
 
+pytestmark = pytest.mark.debian_haproxy
+
 SHOP_URL = "https://shop.example.com/"
 TASK_ADDRESSES = ("127.0.1.1", "127.0.1.2")
 # Hashes of "pa ss" from htpasswd -m, -B and -s, and from openssl passwd -6.

@@ -14,6 +14,8 @@ from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
 from worker.proxy.version import check_haproxy_version
 
+pytestmark = pytest.mark.debian_haproxy
+
 HOST, SHOP_URL = "shop.example.com", "https://shop.example.com/"
 RAW_PORT = PORT + 1
 HTTP_VERSIONS = ("--http1.1", "--http2")

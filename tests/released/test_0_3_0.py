@@ -12,7 +12,7 @@ from tests.released.freeze import DIRECTORY
 from tests.released.node import Node
 from tests.released.runner import check_case, list_cases, start_nodes
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.long, pytest.mark.slow]
 
 VERSION = "0.3.0"
 HTTP_STATUS = "curl --cacert shoal.pem --output /dev/null --write-out '%{http_code} %{redirect_url}'"

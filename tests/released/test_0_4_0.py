@@ -8,7 +8,7 @@ from tests.released.gallery_guides import GUIDES, deploy_gallery
 from tests.released.node import Node
 from tests.released.runner import check_case, list_cases, start_nodes
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.long, pytest.mark.slow]
 
 VERSION = "0.4.0"
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.released.node import Setup, start_node
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.long, pytest.mark.slow]
 
 _DEPLOY = """
 mkdir plain download

@@ -12,7 +12,7 @@ from tests.harness.images import busybox_archive
 from tests.harness.release import install_release
 from tests.released.freeze import COMMITS
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.long, pytest.mark.slow]
 
 _COMPOSE = """
 name: shop

@@ -37,6 +37,8 @@ from manager.validation.admission import admit_service_update
 from manager.validation.spec_warnings import spec_warnings
 from tests.simulation.cluster import Simulation, template
 
+pytestmark = pytest.mark.long
+
 POLL_INTERVAL, MINUTE, HOUR = 10, 60, 3600
 DEFAULT_RULE = Autoscale(min=2, max=12, cpu=50)
 SHOP_ROUTES = [WebRoute(host="shop.example.com", port=80)]

@@ -23,6 +23,8 @@ from tests.simulation.cluster import Simulation
 from tests.simulation.test_stacks import plan
 from tests.simulation.worker import Behavior, Fault
 
+pytestmark = pytest.mark.long
+
 Definition = dict[str, Any]
 TICK = 0.25  # seconds
 

@@ -18,6 +18,8 @@ from manager.state.tasks.runs import COMPLETE, active_job_runs, list_job_runs
 from manager.state.tasks.slots import desired_replicas
 from tests.simulation.combined_world import CONDITIONS, GOOD, NODES, CombinedWorld, image_of
 
+pytestmark = pytest.mark.long
+
 MAX_SEEDS_PER_BUG = 200  # the search stops at the first failure
 SEEDS = range(int(os.environ.get("SHOAL_COMBINED_SEEDS", "20")))
 ACTIONS = 30

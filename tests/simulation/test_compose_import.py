@@ -23,6 +23,8 @@ from tests.harness.virtual_time import run
 from tests.unit.manager.test_compose_import_plan import DEPLOY, VAULT, compose_project, new_cluster, prepare
 from worker.compose_import.importer import ComposeImporter
 
+pytestmark = pytest.mark.long
+
 FAULTS = ("error", "daemon kill", "reboot", "new leader", "cancel")
 STOP_DURATION = 5.0  # seconds; long enough for a new daemon to find a container that is still stopping
 

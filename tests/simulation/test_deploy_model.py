@@ -18,6 +18,8 @@ from tests.harness.findings import list_alerts
 from tests.simulation.test_bad_releases import PORT, SHAPES, Site, define_service, start_site
 from tests.simulation.test_stacks import VAULT, plan
 
+pytestmark = pytest.mark.long
+
 ALWAYS = {"restart": "always"}
 AFTER_MIGRATION = PORT | ALWAYS | {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
 COMPLETES, FAILS, KEEPS_RUNNING = "daemonizes", "import-error", "long"

@@ -15,6 +15,8 @@ from tests.simulation.fencing_world import NODES, FencingWorld, Worker
 from worker.storage.fencing import guard, suspension
 from worker.storage.fencing.suspension import SuspensionVerdict
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("seed", range(10))
 def test_volume_never_has_two_writers(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,6 +15,8 @@ from tests.simulation.sole_manager_world import Server, SoleManagerWorld
 from worker.storage.fencing.held_promises import HeldPromises, PromiseReleaseResponse
 from worker.storage.fencing.peer_lease_server import VolumePeerLeaseServer
 
+pytestmark = pytest.mark.long
+
 TIMEOUT = 60  # seconds
 OUTAGE_TIMEOUT = 300  # seconds
 FOREVER = float("inf")

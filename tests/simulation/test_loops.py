@@ -27,6 +27,8 @@ from manager.store.base import PutObject
 from manager.store.indices import slot_key
 from tests.simulation.cluster import Simulation, template
 
+pytestmark = pytest.mark.long
+
 replace = msgspec.structs.replace
 FINAL_UPDATE_STATES = (None, "completed", "paused", "rollback_completed", "rollback_paused")
 

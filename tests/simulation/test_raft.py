@@ -9,6 +9,8 @@ import pytest
 
 from tests.simulation.raft_world import RaftWorld
 
+pytestmark = pytest.mark.long
+
 SEED_COUNT = int(os.environ.get("SHOAL_RAFT_SEEDS", "400"))
 STEPS = 150
 SEEDS_PER_TEST = 20

@@ -14,6 +14,8 @@ from tests.simulation.raft_member import Disk
 from tests.simulation.raft_world import RaftWorld
 from tests.simulation.test_raft import simulate_seed
 
+pytestmark = pytest.mark.long
+
 SEED_COUNT = 100
 
 

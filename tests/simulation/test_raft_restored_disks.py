@@ -9,6 +9,8 @@ from manager.store.raft.core import DivergedLogError, election, replication
 from tests.simulation.raft_member import Member, encode
 from tests.simulation.raft_world import RaftWorld
 
+pytestmark = pytest.mark.long
+
 SEEDS = list(islice((seed for seed in count() if len(RaftWorld(seed).members) == 3), 8))
 
 

@@ -23,6 +23,8 @@ from manager.state.vault import Vault
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 
+pytestmark = pytest.mark.long
+
 VAULT = Vault(bytes(32))
 NAMES = st.sampled_from(["web", "db", "cache"])
 TEXTS = st.sampled_from(["a", "b", "1", "true", "x=y"])

@@ -5,6 +5,7 @@ Moves never change the data. After a failover it is the newest available replica
 
 from contextlib import suppress
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -17,6 +18,8 @@ from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.volumes import find_volume_placement
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import NodeData, SimulatedVolume, volume_service_spec
+
+pytestmark = pytest.mark.long
 
 NODES = [f"node{number}" for number in range(4)]
 VOLUME_NAMES = ["data", "log"]

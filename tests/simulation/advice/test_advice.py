@@ -18,6 +18,8 @@ from tests.simulation.advice.team import Team
 from tests.simulation.sequences import virtual
 from tests.simulation.variables.checkout import AnyProjectWorld
 
+pytestmark = pytest.mark.long
+
 STOPS = [*SETTING_STOPS, *DATA_STOPS, *SERVICE_STOPS, *IMPORT_STOPS, *CLUSTER_STOPS]
 COMMAND_OR_SETTING = re.compile(r"(shoal|git|docker compose) |-|x-shoal")
 COMMAND_NAME = re.compile(r"shoal (env|compose) \w+")  # mentioned without arguments

@@ -16,6 +16,8 @@ from tests.simulation.data_safety.model import FAILOVER_AFTER, StackSettings
 from tests.simulation.data_safety.world import SimulatedDatabaseCluster, simulated_database_cluster
 from worker.volumes.epoch_record import VolumeHandover
 
+pytestmark = pytest.mark.long
+
 SETTLE_TIME = 40  # seconds
 FAILOVER_TIME = FAILOVER_AFTER + SETTLE_TIME
 CHOOSE = f"shoal volume choose {VOLUME} NODE"

@@ -18,6 +18,8 @@ from tests.simulation.data_safety.world import simulated_database_cluster
 from worker.agent.volumes.task_volumes import TaskVolumes
 from worker.storage.replication.inventory import VolumeInventory
 
+pytestmark = pytest.mark.long
+
 SEED_COUNT = int(os.environ.get("SHOAL_DATA_SEEDS", "20"))
 SEEDS_PER_TEST = 10
 STEPS = 60

@@ -16,6 +16,8 @@ from tests.simulation.data_safety.machine import VOLUME
 from tests.simulation.data_safety.model import StackSettings
 from tests.simulation.data_safety.world import SimulatedDatabaseCluster, simulated_database_cluster
 
+pytestmark = pytest.mark.long
+
 SETTLE_TIME = 80  # seconds
 SCHEDULED = StackSettings(copies=0, has_backup_schedule=True)
 World = SimulatedDatabaseCluster

@@ -12,6 +12,8 @@ from tests.simulation.data_safety.world import simulated_database_cluster
 from worker.storage.replication.roles import VolumeRoles
 from worker.volumes import history
 
+pytestmark = pytest.mark.long
+
 SEED_COUNT = int(os.environ.get("SHOAL_DATA_SEEDS", "15"))
 SEEDS = [int(os.environ["SHOAL_DATA_SEED"])] if "SHOAL_DATA_SEED" in os.environ else range(SEED_COUNT)
 STEPS = 20

@@ -26,6 +26,8 @@ from worker.storage.fencing.peer_lease_client import VolumePeerLeaseClient
 from worker.storage.fencing.promise_releases import PromiseReleaser
 from worker.storage.fencing.suspension import SuspensionVerdict
 
+pytestmark = pytest.mark.long
+
 
 class InjectedBug(NamedTuple):
     """Replaces `owner.name` with `value`. The `steps` pass without that."""

@@ -6,6 +6,8 @@ from tests.simulation.sequences.generate import generate_domain_steps
 from tests.simulation.sequences.runner import run_steps
 from tests.simulation.sequences.target import Violation
 
+pytestmark = pytest.mark.long
+
 ENABLE = "domain-enable shoal.example.com"
 BUGS = {
     "manager.validation.web.check_dashboard_hostname_unclaimed": (

@@ -7,6 +7,8 @@ from tests.simulation.sequences.generate_names import generate_name_steps
 from tests.simulation.sequences.runner import run_steps
 from tests.simulation.sequences.target import Violation
 
+pytestmark = pytest.mark.long
+
 RULE = "manager.state.services.network_names"
 PUBLISHED = "name-edit infra alias postgres; name-deploy infra admin up"
 HOSTNAME = "name-edit trial hostname postgres"

@@ -15,6 +15,8 @@ from tests.simulation.sequences.preview_steps import UPDATES
 from tests.simulation.sequences.runner import run_steps
 from tests.simulation.sequences.target import Violation
 
+pytestmark = pytest.mark.long
+
 SMALL = "edit worker none; edit migrate none"
 UP = "preview-up 1 admin plain"
 LOOP = "manager.loops.previews"

@@ -10,6 +10,8 @@ from tests.simulation.sequences.runner import run_steps
 from tests.simulation.sequences.scopes import CommandScope
 from tests.simulation.sequences.target import Violation
 
+pytestmark = pytest.mark.long
+
 EMERGENCIES = "up; maintenance on; emergency scale apply; emergency update apply; edit dbenv next; emergency scale run"
 MAINTENANCE = "up; maintenance on; edit web app; up; rollback; edit fault web-crash; up; maintenance off"
 SHARED_ROLLBACK = "edit uploads path; up; edit release next; up; stop worker; service-rollback web; wait 35"

@@ -17,6 +17,8 @@ from tests.simulation.sequences.runner import run_steps
 from tests.simulation.sequences.target import Violation
 from tests.simulation.volumes import NodeData
 
+pytestmark = pytest.mark.long
+
 NEXT = "edit release next"
 FAILED_MIGRATION = f"{NEXT}; edit fault migrate-crash; up"
 DRAIN_ALL = "drain 0; wait 35; drain 1; wait 35; drain 2; wait 35"

@@ -9,6 +9,8 @@ import pytest
 from common.compose.variables import StoredVariables
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
+pytestmark = pytest.mark.long
+
 WEB = "services: {web: {image: 'app:${TAG:-1}', environment: [KEY]}}"
 
 

@@ -8,6 +8,8 @@ from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.registry import Check, DeployMode
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
+pytestmark = pytest.mark.long
+
 ADVICE = "`shoal stack sync --yes shop`"
 
 

@@ -11,6 +11,8 @@ from common.protocol.checkup import STOP_IMPACT_PATH
 from tests.simulation.sequences.world import NODES
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 CHANGE = "Architecture  amd64 → arm64"
 CI_USER = Caller("ci", DEPLOY, ("shop",))
 DATA = "volumes: ['data:/data']"

@@ -9,6 +9,8 @@ from manager.api.images import image_builds
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 COMPOSE = """
 services:
   db: {image: 'db:1', restart: always}

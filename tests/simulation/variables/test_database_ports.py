@@ -9,6 +9,8 @@ from cli.stack.confirm import confirmation
 from manager.findings.exposure import find_published_databases
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 WARNING = "service shop_db publishes PostgreSQL"
 
 

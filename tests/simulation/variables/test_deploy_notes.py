@@ -1,6 +1,10 @@
 """Checks which notes the real CLI prints for a first deploy, a repeated one and a plan."""
 
+import pytest
+
 from tests.simulation.variables.checkout import Checkout
+
+pytestmark = pytest.mark.long
 
 PROJECT = """
 networks:

@@ -6,6 +6,8 @@ from cli.stack.deployed.node import DeployTargetNode
 from common.model import Volume
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 MAIN = "services: {web: {image: app, volumes: ['cache:/cache']}}\nvolumes: {cache: {}}"
 FEATURE = """
 services:

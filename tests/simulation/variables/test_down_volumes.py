@@ -10,6 +10,8 @@ from manager.api.stacks import stack_removal
 from manager.api.volumes import volumes
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 FILES = {
     "compose.yaml": """
 services:

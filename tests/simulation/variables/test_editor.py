@@ -11,6 +11,8 @@ from common.errors import InvalidArgument
 from tests.simulation.variables.checkout import STACK_PATH, Checkout, older_manager
 from worker.api.projects.reading import read_compose_project
 
+pytestmark = pytest.mark.long
+
 
 def edit(editor: Checkout, **settings: object) -> str:
     """Deploy the current revision with more settings for web, from an empty directory. Return the edited text."""

@@ -9,6 +9,8 @@ import pytest
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import STACK_PATH, Checkout, decline, older_manager
 
+pytestmark = pytest.mark.long
+
 TWO_FILES = {"compose.yaml": "services: {web: {image: app, env_file: web.env}, pay: {image: app, env_file: pay.env}}"}
 LOCAL_VALUES = "local values would change it"
 

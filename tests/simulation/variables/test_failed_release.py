@@ -10,6 +10,8 @@ from manager.state.tasks.specs import task_spec
 from tests.simulation.variables.checkout import AnyProjectWorld, Checkout
 from tests.simulation.worker import Behavior, Fault
 
+pytestmark = pytest.mark.long
+
 
 def running_site(laptop: Checkout) -> list[str]:
     tasks = (task for task in laptop.cluster.get("/tasks") if task["ServiceID"] == laptop.service()["ID"])

@@ -12,6 +12,8 @@ from manager.store.base import PutObject
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 from worker.api.projects.reading import read_compose_project
 
+pytestmark = pytest.mark.long
+
 KEY = "environment: {KEY: '${KEY}'}"
 COMPLETED = "{condition: service_completed_successfully}"
 APPLICATION = f"""

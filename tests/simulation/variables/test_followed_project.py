@@ -5,6 +5,8 @@ import pytest
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
+pytestmark = pytest.mark.long
+
 BASE = "services: {web: {image: app}}"
 ROUTE = "services: {web: {x-shoal: {web: 'shop.example.com:80'}}}"
 OVERRIDE = "services: {web: {user: developer}}"

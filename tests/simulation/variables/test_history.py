@@ -9,6 +9,8 @@ from common.model.web import RequestFailure
 from manager.store.base import PutObject
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
+pytestmark = pytest.mark.long
+
 
 def project(image: str) -> dict[str, str]:
     web = f"{{image: '{image}', restart: always, environment: [MODE]}}"

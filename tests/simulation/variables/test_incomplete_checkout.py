@@ -9,6 +9,8 @@ from cli.stack.deployed.node import DeployTargetNode
 from common.model.feature_gates import VARIABLE_REFERENCES
 from tests.simulation.variables.checkout import STACK_PATH, Checkout, decline
 
+pytestmark = pytest.mark.long
+
 BASE = "services: {web: {image: app, volumes: ['data:/data', './media:/media']}, api: {image: app}}\nvolumes: {data: }"
 BOTH_FILES = "-f compose.yaml -f production.yaml"
 ROUTE = "services: {api: {x-shoal: {web: 'shop.example.com:80'}}}"

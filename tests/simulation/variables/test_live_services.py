@@ -6,6 +6,8 @@ import pytest
 
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 HOTFIX = "--replicas 3 --limit-memory 128m --image app:fix --env-add DEBUG=1 --label-add on=call --publish-add 9000:90"
 
 

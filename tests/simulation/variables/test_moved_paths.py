@@ -7,6 +7,8 @@ import pytest
 
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 MOVE = "./b: {moved_from: ./a}"
 REUSED = "a.shoal-2"
 

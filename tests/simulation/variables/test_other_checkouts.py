@@ -10,6 +10,8 @@ from common.fs.checkout_identity import CheckoutIdentity
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
+pytestmark = pytest.mark.long
+
 UP = "up --no-start"
 OVERRIDE = "compose.override.yaml"
 EXTENDED = "services: {b: {environment: [KEY=sample]}}"

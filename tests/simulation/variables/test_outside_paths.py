@@ -12,6 +12,8 @@ from manager.store.base import PutObject
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout, decline
 
+pytestmark = pytest.mark.long
+
 UPLOAD = "would upload paths from outside"
 ADVICE = "shoal stack strict on shop"
 

@@ -14,6 +14,8 @@ from tests.simulation.sequences.builder import SimulatedBuilder
 from tests.simulation.sequences.target import DURING_BUILD, Disturbance, Result
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
+pytestmark = pytest.mark.long
+
 UP = "up --no-start"
 OTHER_FILES = "was last deployed from"
 

@@ -6,6 +6,8 @@ import pytest
 
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 CANARY = "deploy: {replicas: 3, update_config: {canary: 1}}"
 PAUSING = "deploy: {replicas: 3, update_config: {order: start-first, failure_action: pause}}"
 

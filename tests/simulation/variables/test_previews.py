@@ -18,6 +18,8 @@ from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 from worker.api.projects.reading import read_compose_project
 
+pytestmark = pytest.mark.long
+
 UP = "up -p shop-pr-1 --wait"
 STACK_PATH = "/shoal/v1/cluster/stacks/shop-pr-1"
 DOCKERFILE = {"Dockerfile": "FROM scratch\nLABEL image=1"}

@@ -8,6 +8,8 @@ from manager.stacks import revisions
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 COMPOSE = "services: {web: {image: 'vendor/app:1', build: ., env_file: mail.cfg, restart: always}, db: {image: db}}"
 DOWNLOAD = "ARG URL=https://example.com/app.tar\nADD ${URL} /\nCOPY init.sh /"
 

@@ -7,6 +7,8 @@ import pytest
 
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 DOTENV = "KEY=old\nURL=db://${KEY}"
 
 

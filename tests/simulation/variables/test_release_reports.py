@@ -1,6 +1,10 @@
 """Tests what `up`, `status` and `rollback` report about a release."""
 
+import pytest
+
 from tests.simulation.variables.checkout import Checkout
+
+pytestmark = pytest.mark.long
 
 
 def release(laptop: Checkout, number: int) -> str:

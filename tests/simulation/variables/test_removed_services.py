@@ -9,6 +9,8 @@ from common.model import Service
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 APPLICATION = """
 services:
   web:

@@ -6,6 +6,8 @@ import pytest
 
 from tests.simulation.variables.checkout import Checkout, decline
 
+pytestmark = pytest.mark.long
+
 WARNING = "undoes the rollback"
 
 

@@ -6,6 +6,8 @@ from common.model import TaskState
 from tests.simulation.variables.checkout import Checkout
 from tests.simulation.worker import Behavior, Fault
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("restart", ["always", "'no'"])
 @pytest.mark.parametrize("state", [TaskState.STARTING, TaskState.RUNNING])

@@ -8,6 +8,8 @@ from common.fs.local_git import run_git
 from tests.simulation.sequences.target import Disturbance
 from tests.simulation.variables.checkout import Checkout, decline
 
+pytestmark = pytest.mark.long
+
 USES = [
     "environment: [KEY]",
     "environment: ['URL=pg://postgres:$KEY@db/RELEASE']",

@@ -7,6 +7,8 @@ from common.model import StackVariables
 from manager.store.base import PutObject
 from tests.simulation.variables.checkout import Checkout, older_manager
 
+pytestmark = pytest.mark.long
+
 APP = "{image: app, env_file: app.env}"
 OPTIONAL = "{image: app, env_file: [{path: local.env, required: false}]}"
 PROJECT = {"compose.yaml": "services: {web: {image: app, env_file: app.env, environment: ['URL=${KEY:-sample}']}}"}

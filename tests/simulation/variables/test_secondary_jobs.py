@@ -9,6 +9,8 @@ from tests.simulation.sequences.target import Disturbance
 from tests.simulation.sequences.world import VAULT
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
+pytestmark = pytest.mark.long
+
 STATUS_PATH = "/shoal/v1/cluster/status?stack=shop"
 
 

@@ -13,6 +13,8 @@ from tests.simulation.sequences.world import VAULT
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 from worker.api.projects.reading import read_compose_project
 
+pytestmark = pytest.mark.long
+
 
 def write_project(checkout: Checkout, file: str, services: dict[str, str], source: str, section: str) -> None:
     entries = {name: {"image": image, section: ["key"]} for name, image in services.items()}

@@ -10,6 +10,8 @@ from common.model import Service, Stack, StackVariables, Task
 from manager.store.base import PutObject
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 APPLICATION = """
 services:
   web: {image: app, ports: ['8080:80'], x-shoal: {web: 'shop.test:80'}}

@@ -2,12 +2,15 @@
 
 from unittest.mock import patch
 
+import pytest
 from msgspec.structs import replace
 
 from common.auth.caller import DEPLOY
 from common.model import Cluster
 from manager.store.base import PutObject
 from tests.simulation.variables.checkout import Checkout
+
+pytestmark = pytest.mark.long
 
 USERS = "traefik.http.middlewares.auth.basicauth.users"
 ROUTER = """{

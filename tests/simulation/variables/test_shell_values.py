@@ -9,6 +9,8 @@ import pytest
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import STACK_PATH, Checkout, decline
 
+pytestmark = pytest.mark.long
+
 LOSS = "from its shell, and this one drops their values: API_KEY"
 EMPTIED = "would empty variables that the last deploy took from its shell: API_KEY"
 ADVICE = "shoal stack strict on shop"

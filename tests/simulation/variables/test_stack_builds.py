@@ -5,6 +5,8 @@ import pytest
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 STAGING_BUILDS = ("up -p staging --build --wait", "compose -p staging build")
 each_staging_build = pytest.mark.parametrize("command", STAGING_BUILDS)
 

@@ -8,6 +8,8 @@ import pytest
 
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 
 def test_stored_variables_outrank_only_the_dotenv_file(laptop: Checkout) -> None:
     laptop.write({"compose.yaml": "services: {web: {image: app, environment: [A, B, C]}}"})

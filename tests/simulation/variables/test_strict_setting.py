@@ -5,6 +5,8 @@ import pytest
 from common.model import StackVariables
 from tests.simulation.variables.checkout import Checkout
 
+pytestmark = pytest.mark.long
+
 PROJECT = {"compose.yaml": "services: {web: {image: app, restart: always}}", "app.env": "KEY=1"}
 
 

@@ -3,7 +3,11 @@
 from base64 import b64encode
 from typing import Any
 
+import pytest
+
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
+
+pytestmark = pytest.mark.long
 
 TEXT = """# production
 URL=db://app:${KEY}@db # a later line

@@ -6,6 +6,8 @@ import pytest
 
 from tests.soak.chaos.run import run_chaos
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.slow
 def test_invariants_hold_in_short_chaos_run(tmp_path: Path) -> None:

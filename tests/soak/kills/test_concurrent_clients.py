@@ -17,6 +17,8 @@ from tests.soak.kills.workload import (
     check_registry_images,
 )
 
+pytestmark = pytest.mark.long
+
 CLIENT_COUNT, OPERATIONS_PER_CLIENT = 5, 20
 
 

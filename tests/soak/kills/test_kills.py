@@ -4,6 +4,8 @@ import pytest
 
 from tests.soak.kills.run import run_kill_rounds
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.slow
 def test_image_store_stays_consistent_after_daemon_kills() -> None:

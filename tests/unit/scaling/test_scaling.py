@@ -16,6 +16,8 @@ from tests.unit.scaling.operations import count_lines, superlinear_functions
 from tests.unit.scaling.request_lists import RequestList, request_lists
 from tests.unit.scaling.scenarios import Scenario, all_scenarios, prepared_manager, run_scenario
 
+pytestmark = pytest.mark.long
+
 COUNT = 5
 
 

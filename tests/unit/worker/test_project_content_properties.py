@@ -11,6 +11,8 @@ from common.compose.errors import ComposeError
 from tests.harness.project_volume import ProjectVolume, read_files, write_files
 from worker.volumes import project_content
 
+pytestmark = pytest.mark.long
+
 SHARED_NAMES = ("a", "b", "b/inner", "key.tmp", "uploads/a", "uploads/b.tmp", "cache.tmp/a", "cache.tmp/deep/b")
 SOURCE_NAMES = ("main", "uploads/.htaccess", "src/a", "src/deep/b")  # the application never writes these
 NAME_IS_TAKEN = (FileExistsError, IsADirectoryError, NotADirectoryError)

@@ -63,6 +63,8 @@ from tests.unit.manager.api.field_cases import (
     port,
 )
 
+pytestmark = pytest.mark.long
+
 __all__ = ["cluster_objects"]
 
 

@@ -54,6 +54,8 @@ from tests.unit.manager.api.two_stacks import (
     request_for,
 )
 
+pytestmark = pytest.mark.long
+
 FieldPath = tuple[str | int, ...]
 SHARED_OBJECTS = (
     ("secret", "ID", {"Data": "eA=="}),
