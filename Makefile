@@ -113,8 +113,8 @@ test-first-site:
 COMPILED := .venv/compiled
 compiled: setup
 	@[ -e $(COMPILED) ] && [ -z "$$(find tests -name '*.py' -newer $(COMPILED) -print -quit)" ] || { \
-	$(PYTEST) --collect-only tests/integration/test_[a-l]* >/dev/null 2>&1 & \
-	$(PYTEST) --collect-only tests/integration/test_[m-z]* tests/conformance tests/soak >/dev/null 2>&1; \
+	$(PYTEST) --collect-only tests/integration/[a-i]*/ >/dev/null 2>&1 & \
+	$(PYTEST) --collect-only tests/integration/[j-z]*/ tests/conformance tests/soak >/dev/null 2>&1; \
 	wait; touch $(COMPILED); }
 
 # These tests mostly wait for daemons, so it takes five workers to keep two processors busy.
@@ -209,7 +209,7 @@ test-compose: setup
 	$(PY) -m tests.comparison --steps 2000 --shrink
 	$(PY) -m tests.comparison --swarm --steps 1000 --shrink
 	program=$$($(PY) -m tests.harness.conda docker-compose docker-compose) && "$$program" version && \
-	    COMPOSE_PROGRAM=$$program $(PYTEST) tests/integration/test_compose_parity.py
+	    COMPOSE_PROGRAM=$$program $(PYTEST) tests/integration/stacks/test_compose_parity.py
 
 # Compares 1,000 generated builds with BuildKit's on fresh seeds, four per step.
 test-builds: setup

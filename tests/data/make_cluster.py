@@ -2,7 +2,7 @@
 
 Run it as root, after `packaging/peer`, with gcc installed and `.venv/bin` on the PATH.
 It takes about five minutes, the interval at which nodes report usage.
-A released fixture is never regenerated. tests/integration/test_stored_cluster.py opens it with the current code.
+A released fixture is never regenerated. tests/integration/versions/test_stored_cluster.py opens it with the current code.
 
     manager1.tar.xz, worker1.tar.xz   the nodes' data directories after a power cut
     backup                            the output of `shoal cluster backup`, encrypted with PASSPHRASE

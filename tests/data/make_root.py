@@ -1,6 +1,6 @@
 """Generates stored-data fixtures with one object of every kind: `python tests/data/make_root.py VERSION`.
 
-tests/integration/test_stored_data.py opens them with every later version. Run this from a checkout of the release, and commit its
+tests/integration/versions/test_stored_data.py opens them with every later version. Run this from a checkout of the release, and commit its
 output: root-VERSION.tar.xz (the daemon's root directory) and backup-VERSION (from `shoal cluster backup`, with the passphrase
 "words").
 """

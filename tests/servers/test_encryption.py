@@ -14,10 +14,10 @@ from tests.harness.release import booted_lab
 from tests.harness.servers import bare_servers
 from tests.harness.sniff import capture_frames
 from tests.harness.wait import until
-from tests.integration.test_cluster_encryption import script_in_task, switch_encryption, task_mtus
-from tests.integration.test_encryption import VXLAN, WIREGUARD
-from tests.integration.test_mixed_versions import create_service, start_cluster, wait_for_responses
-from tests.integration.test_overlay import container_address
+from tests.integration.networks.test_cluster_encryption import script_in_task, switch_encryption, task_mtus
+from tests.integration.networks.test_encryption import VXLAN, WIREGUARD
+from tests.integration.networks.test_overlay import container_address
+from tests.integration.versions.test_mixed_versions import create_service, start_cluster, wait_for_responses
 
 pytestmark = pytest.mark.slow
 # Sends ICMP echo requests until stdin closes. Nothing is retransmitted, so one lost packet causes a timeout.

@@ -12,7 +12,7 @@ import pytest
 from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, daemon_cluster
 from tests.harness.daemon import TMPFS_DIR, Daemon, daemon
 from tests.harness.wait import until
-from tests.integration.test_cluster_recovery import IMAGE, REGISTRY_FLAGS, read_lines, run
+from tests.integration.backups.test_cluster_recovery import IMAGE, REGISTRY_FLAGS, read_lines, run
 
 
 class Production(NamedTuple):

@@ -1,4 +1,4 @@
-"""Tests the client on simulated macOS and Windows. tests/integration/test_ssh.py runs it against a daemon."""
+"""Tests the client on simulated macOS and Windows. tests/integration/cli/test_ssh.py runs it against a daemon."""
 
 import ntpath
 import os

@@ -84,7 +84,7 @@ def test_every_flag_and_setting_is_documented() -> None:
 
 
 def test_every_guide_with_code_has_a_test() -> None:
-    sources = "".join(path.read_text() for path in REPO.glob("tests/*/test_manual*.py"))
+    sources = "".join(path.read_text() for path in (REPO / "tests").rglob("test_manual*.py"))
     followed = set(re.findall(r'Reader\(\w+, "docs/guides/([\w-]+\.md)".*\) as reader:', sources))
     followed.add("move-server.md")  # tests/harness/server_move.py follows it for a test and a benchmark
     followed.add("dashboard.md")  # tests/dashboard/test_first_site.py follows it in a browser

@@ -1,4 +1,4 @@
-"""Checks the reference's examples without a daemon. tests/integration/test_opening_examples.py runs those that open a page."""
+"""Checks the reference's examples without a daemon. tests/integration/guides/test_opening_examples.py runs those that open a page."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""Tests the fallback when the next log file cannot be prepared. See also tests/integration/test_logs.py."""
+"""Tests the fallback when the next log file cannot be prepared. See also tests/integration/containers/test_logs.py."""
 
 import errno
 import os

@@ -10,8 +10,8 @@ import pytest
 from common.errors import ShoalError
 from tests.harness.filesystems import MIB, mounted_filesystem
 from tests.harness.wait import eventually
-from tests.integration import test_replication
-from tests.integration.test_replication import ReplicationTestbed
+from tests.integration.volumes import test_replication
+from tests.integration.volumes.test_replication import ReplicationTestbed
 from tests.unit.worker.storage.replication.replica_pair import describe_tree
 from worker.storage.replication import change_check, shadow_policy
 from worker.storage.replication.child_client import VolumeScannerProcess, VolumeScanPassResult

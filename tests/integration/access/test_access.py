@@ -1,4 +1,4 @@
-"""Checks which certificates can access each route of each port. The blob port is covered in tests/integration/test_peer_port.py."""
+"""Checks which certificates can access each route of each port. The blob port is covered in tests/integration/images/test_peer_port.py."""
 
 import asyncio
 import re

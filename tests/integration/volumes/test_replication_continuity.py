@@ -13,8 +13,8 @@ from common.model import Target
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_READY
 from tests.harness.filesystems import MIB
 from tests.harness.wait import eventually
-from tests.integration import test_replication
-from tests.integration.test_replication import ReplicationTestbed
+from tests.integration.volumes import test_replication
+from tests.integration.volumes.test_replication import ReplicationTestbed
 from tests.unit.worker.storage.replication.replica_pair import describe_tree
 from worker.storage.backups import staging
 from worker.storage.backups.repository import BackupRepository

@@ -4,8 +4,8 @@ from functools import partial
 
 from tests.harness.lab import lab, service_containers
 from tests.harness.manual import Reader
-from tests.integration.test_data_path import data_path_findings
-from tests.integration.test_overlay import container_address, fetch, service
+from tests.integration.networks.test_data_path import data_path_findings
+from tests.integration.networks.test_overlay import container_address, fetch, service
 
 TAILSCALE_MTU = "1280"
 

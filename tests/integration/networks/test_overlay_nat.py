@@ -12,8 +12,8 @@ from examples.lab.nat import ROUTER_NETNS
 from tests.harness.lab import ClusterLab, lab, service_containers
 from tests.harness.netns import in_namespace, socket_in
 from tests.harness.networks import make_overlay, make_peer, network_testbed
-from tests.integration.test_data_path import data_path_findings
-from tests.integration.test_overlay import container_address, fetch, network, service
+from tests.integration.networks.test_data_path import data_path_findings
+from tests.integration.networks.test_overlay import container_address, fetch, network, service
 from worker.network.base import LocalNodeInfo
 
 PUBLIC_ADDRESS = "203.0.113.7"

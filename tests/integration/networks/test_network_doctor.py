@@ -15,7 +15,7 @@ from tests.harness.dns_client import dns_lookup
 from tests.harness.netns import in_namespace
 from tests.harness.networks import NetworkTestbed, make_overlay, make_peer, network_testbed, static_attachment, tcp
 from tests.harness.wait import eventually
-from tests.integration.test_network_services import make_service_endpoint
+from tests.integration.networks.test_network_services import make_service_endpoint
 from worker.network.base import LocalNodeInfo, NetworkSandbox
 from worker.network.doctor import dns_checks, doctor
 

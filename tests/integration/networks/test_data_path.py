@@ -12,7 +12,7 @@ from common.protocol.checkup import CHECKUP_PATH
 from examples.lab.host import Host
 from tests.harness import api
 from tests.harness.lab import ClusterLab, call_host_api, lab
-from tests.integration.test_overlay import network, service
+from tests.integration.networks.test_overlay import network, service
 
 pytestmark = pytest.mark.long
 

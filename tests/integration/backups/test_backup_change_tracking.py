@@ -17,7 +17,7 @@ import pytest
 from common.settings import DaemonSettings
 from tests.harness.filesystems import mounted_filesystem
 from tests.harness.wait import until
-from tests.integration.test_backup_staging import change_randomly
+from tests.integration.backups.test_backup_staging import change_randomly
 from tests.unit.worker.storage.replication.replica_pair import CLOCK_REALTIME_COARSE, describe_tree
 from worker.host.events import EventBus
 from worker.storage.backups import mirror as mirror_module

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests.harness.lab import call_host_api, lab, service_containers
-from tests.integration.test_encryption import wireguard_leftovers
+from tests.integration.networks.test_encryption import wireguard_leftovers
 
 COMPOSE_FILE = """
 name: shop

@@ -18,7 +18,7 @@ from tests.harness.lab import service_containers
 from tests.harness.release import lab_at_time
 from tests.harness.wait import until
 
-DATA = Path(__file__).parents[1] / "data"
+DATA = Path(__file__).parents[2] / "data"
 RELEASES = sorted(path.name.removeprefix("backup-") for path in DATA.glob("backup-*"))
 
 

@@ -15,8 +15,8 @@ from tests.harness.dns_client import build_query, dns_lookup, query_udp
 from tests.harness.netns import call_greeter, greeter, socket_in
 from tests.harness.networks import NetworkTestbed, address, network_testbed, static_attachment
 from tests.harness.wait import eventually
-from tests.integration.test_network_dns import upstream_dns_server
-from tests.integration.test_network_services import VIP, make_overlay, make_service_endpoint
+from tests.integration.networks.test_network_dns import upstream_dns_server
+from tests.integration.networks.test_network_services import VIP, make_overlay, make_service_endpoint
 from worker.network.names import resolver_supervisor
 from worker.network.resolver import wire
 from worker.network.resolver.wire import AAAA, NOERROR, NXDOMAIN, PTR, SRV, A

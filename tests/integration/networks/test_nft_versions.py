@@ -32,7 +32,7 @@ from worker.network.services.balance import HELD, IngressMesh, nft_port_frontend
 from worker.network.services.ingress import ingress_table_script
 from worker.network.wireguard import leak_guard
 
-OTHER_NFT_DIR = Path(__file__).resolve().parents[2] / ".venv/nft"  # fetched by packaging/nft
+OTHER_NFT_DIR = Path(__file__).resolve().parents[3] / ".venv/nft"  # fetched by packaging/nft
 TABLE_NAME = "shoal_test"
 GET_RULES, GET_SETS, GET_ELEMENTS = (10 << 8 | number for number in (7, 10, 13))
 ENDPOINT = NetworkEndpoint(

@@ -15,7 +15,7 @@ from tests.harness.lab import ClusterLab, call_host_api, service_containers
 from tests.harness.lab import lab as start_lab
 from tests.harness.netns import socket_in
 from tests.harness.pooled_site import TIMEOUT, deploy_site, visit_site
-from tests.integration.test_overlay import HOSTNAME_TEMPLATE, WEB, fetch_each, fetch_published_many, resolve
+from tests.integration.networks.test_overlay import HOSTNAME_TEMPLATE, WEB, fetch_each, fetch_published_many, resolve
 from worker.network.liveness.connections import abort_lost_sockets
 from worker.network.liveness.losses import LostAddress
 

@@ -10,7 +10,7 @@ import pytest
 from tests.harness.daemon import daemon
 from tests.harness.images import busybox_archive
 from tests.harness.wait import until
-from tests.integration.test_compose_commands import Project
+from tests.integration.stacks.test_compose_commands import Project
 
 pytestmark = pytest.mark.long
 

@@ -21,7 +21,7 @@ from worker.runtime.conmon import ConmonRuntime
 
 SEED = int(os.environ.get("SEED", "0")) or random.SystemRandom().randrange(1 << 30)
 TRIES = int(os.environ.get("TRIES", "20"))
-REPO = Path(__file__).resolve().parents[2]
+REPO = Path(__file__).resolve().parents[3]
 
 
 @pytest.fixture

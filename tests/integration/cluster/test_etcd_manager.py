@@ -8,7 +8,7 @@ from typing import Any
 import aiohttp
 
 from tests.harness.etcd import etcd
-from tests.integration.test_manager import SERVICE, _get_json, manager
+from tests.integration.cluster.test_manager import SERVICE, _get_json, manager
 
 STORE_PATH = "/shoal/v1/cluster/store"
 

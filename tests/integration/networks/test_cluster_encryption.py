@@ -12,8 +12,8 @@ from examples.lab.host import Host
 from examples.lab.layout import LabError
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers, tasks_on
 from tests.harness.sniff import capture_frames
-from tests.integration.test_data_path import dropping
-from tests.integration.test_encryption import (
+from tests.integration.networks.test_data_path import dropping
+from tests.integration.networks.test_encryption import (
     DEVICE,
     FORGE_FRAME_SCRIPT,
     PLAINTEXT,
@@ -21,7 +21,7 @@ from tests.integration.test_encryption import (
     WIREGUARD,
     wireguard_leftovers,
 )
-from tests.integration.test_overlay import container_address, fetch, fetch_published
+from tests.integration.networks.test_overlay import container_address, fetch, fetch_published
 
 pytestmark = pytest.mark.long
 

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 import pytest
 import yaml
 
-RULES = Path(__file__).parents[2] / "packaging" / "monitoring" / "alerts.yaml"
+RULES = Path(__file__).parents[3] / "packaging" / "monitoring" / "alerts.yaml"
 DAY = 86400
 M1_IS_LEADER = 'shoal_leader{job="shoal", instance="m1"}'
 M2_IS_LEADER = 'shoal_leader{job="shoal", instance="m2"}'

@@ -15,7 +15,7 @@ from tests.harness.lab import ClusterLab, call_host_api, service_containers
 from tests.harness.lab import lab as make
 from tests.harness.sniff import FrameCounts, capture_frames
 from tests.harness.warm import without_network_repair
-from tests.integration.test_overlay import container_address, fetch, fetch_each, network, service
+from tests.integration.networks.test_overlay import container_address, fetch, fetch_each, network, service
 
 pytestmark = pytest.mark.long
 
