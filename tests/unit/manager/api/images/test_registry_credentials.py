@@ -28,7 +28,7 @@ from tests.harness.api_requests import deploy_request, deploy_stack, project
 from tests.harness.controllers import SteppedController
 from tests.harness.findings import list_alerts, list_findings
 from tests.unit.manager.api.api import NODE, POOLS, Api
-from tests.unit.manager.api.test_service_credentials import app_service_spec, encode_auth_header
+from tests.unit.manager.api.images.test_service_credentials import app_service_spec, encode_auth_header
 from worker.agent.images.images import select_pull_credentials
 
 REGISTRY_HOST = "registry.example.com"

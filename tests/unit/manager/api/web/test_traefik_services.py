@@ -11,9 +11,9 @@ from common.web.service_routes import explicit_web_routes
 from manager.api.web.web import PATH
 from manager.store.base import DeleteObject
 from tests.harness.api_requests import STACKS
+from tests.unit.manager.api.access.test_admission import add_deploy_user, update
 from tests.unit.manager.api.deploys import deploy, start_tasks
-from tests.unit.manager.api.test_admission import add_deploy_user, update
-from tests.unit.manager.api.test_web import Api, create, make_service_spec, set_label_source, traefik_labels
+from tests.unit.manager.api.web.test_web import Api, create, make_service_spec, set_label_source, traefik_labels
 
 Headers = dict[str, str] | None
 HOST, USERS = "www.shop.internal", "traefik.http.middlewares.auth.basicauth.users"

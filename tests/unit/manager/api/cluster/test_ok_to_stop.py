@@ -29,7 +29,7 @@ from manager.store.base import PutObject, StoredObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 from tests.unit.manager.api.api import NODE, Api
-from tests.unit.manager.api.test_checkup import make_managers, make_node
+from tests.unit.manager.api.status.test_checkup import make_managers, make_node
 from worker.api.tunnel.ok_to_stop import add_container_findings
 
 DATA = Mount(type="volume", source="data", target="/data")

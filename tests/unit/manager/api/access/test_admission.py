@@ -20,7 +20,7 @@ from manager.store.base import DeleteObject, PutObject
 from manager.validation.admission import admit_job_run
 from tests.harness.api_requests import STACKS, deploy_request, make_service_spec, project
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_web import SHOP, create, traefik_labels
+from tests.unit.manager.api.web.test_web import SHOP, create, traefik_labels
 
 MANAGER = Path(manager_package.__file__).parent
 USERS = "/shoal/v1/cluster/users"

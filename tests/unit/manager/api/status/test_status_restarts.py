@@ -14,7 +14,7 @@ from manager.state.services.health import HEALTHY
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import STACKS, deploy_request, project
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_status import assert_verdict, deploy, only_service
+from tests.unit.manager.api.status.test_status import assert_verdict, deploy, only_service
 
 CAUSE = "task: non-zero exit (1): no database"
 HOUR = 3600

@@ -28,8 +28,8 @@ from manager.findings.volumes import volume_findings
 from manager.state.volumes.volumes import desired_placement_spec
 from manager.store.base import ObjectChange, PutObject, StoreView
 from tests.harness.api_requests import forwarded_headers, make_service_spec
+from tests.unit.manager.api.access.test_deploy_role import ALICE
 from tests.unit.manager.api.api import NODE, Api
-from tests.unit.manager.api.test_deploy_role import ALICE
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
