@@ -11,7 +11,7 @@ import pytest
 from aiohttp import web
 
 from tests.harness.wait import eventually
-from tests.unit.cli.test_tls import make_certificate
+from tests.unit.cli.api.test_tls import make_certificate
 from worker.api.http import RAW_STREAM_TYPE, hijack
 
 Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]

@@ -99,13 +99,13 @@ def test_project_directory_provides_the_name_and_variables(tmp_path: Path) -> No
 def test_up_does_not_import_the_model() -> None:
     """The model and msgspec would take a third of the command's time."""
     program = "import sys, cli.commands.stack.up; sys.exit('msgspec' in sys.modules)"
-    subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[3], check=True)
+    subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[4], check=True)
 
 
 def test_down_does_not_import_the_code_that_deploys() -> None:
     """It would take a fifth of the command's startup time."""
     program = "import sys, cli.commands.stack.down; sys.exit('cli.stack.commit.request' in sys.modules)"
-    subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[3], check=True)
+    subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[4], check=True)
 
 
 def list_pulls(daemon: FakeDaemon) -> list[str]:
@@ -287,7 +287,7 @@ def test_service_commands_accept_the_names_of_the_compose_file(
 
 def test_redirected_json_is_valid_in_an_ascii_locale(tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_bytes("services: {web: {image: app, hostname: café}}".encode())
-    env = {**os.environ, "PYTHONIOENCODING": "ascii", "PYTHONPATH": str(Path(__file__).parents[3])}
+    env = {**os.environ, "PYTHONIOENCODING": "ascii", "PYTHONPATH": str(Path(__file__).parents[4])}
     command = [sys.executable, "-m", "shoal", "compose", "config", "--format", "json"]
     output = subprocess.run(command, env=env, capture_output=True, check=True).stdout
     assert json.loads(output)["services"]["web"]["hostname"] == "café"
