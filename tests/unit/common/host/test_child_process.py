@@ -7,7 +7,7 @@ import pytest
 
 from common.host.child_process import python_command
 
-REPOSITORY = Path(__file__).resolve().parents[3]
+REPOSITORY = Path(__file__).resolve().parents[4]
 
 
 @pytest.mark.parametrize("inherited_path", ["", ".", ":/nonexistent"])

@@ -3,7 +3,7 @@
 import pytest
 
 from common.traefik.labels import TraefikRoutes
-from tests.unit.common.test_traefik import parse_labels
+from tests.unit.common.traefik.test_traefik import parse_labels
 
 
 def translate(regex: str, replacement: str, rule: str = "") -> TraefikRoutes:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.common.test_traefik import parse_labels
+from tests.unit.common.traefik.test_traefik import parse_labels
 
 SITE = "routers.site.rule=Host(`a.example`)\nrouters.site.entrypoints=websecure"
 ADMIN = "routers.admin.rule=Host(`a.example`) && PathPrefix(`/admin`)"
