@@ -12,6 +12,7 @@ from tests.released.corrections.failovers import (
     schedule_backup_to_directory,
     shut_down_only_manager,
 )
+from tests.released.corrections.host_dns import change_host_dns
 from tests.released.corrections.host_firewall import (
     reload_firewall_with_other_root,
     route_through_laptop,
@@ -150,4 +151,9 @@ CORRECTIONS = {
     "name-case": Correction("Names in another case", wrong="shared", right="exclusive"),
     "named-file-job": Correction("Jobs of named files", wrong="run run", right="run"),
     "server-sidecar": Correction("Sidecars on servers", wrong="stopped", right="running"),
+    "terminal-question": Correction("Questions on a terminal", wrong="deleted", right="kept"),
+    "build-keys": Correction("Several build platforms", wrong="stopped", right="running"),
+    "static-addresses": Correction("Static addresses", wrong="stopped", right="running"),
+    "hard-link": Correction("Hard links in images", wrong="0", right="1001"),
+    "host-dns": Correction("Changed DNS servers", "outdated", "current", scenario=change_host_dns),
 }
