@@ -110,9 +110,9 @@ def test_repository_is_connected_after_mistakes(page: Page, shoald: Daemon, remo
     expect(main).to_contain_text(f"shoal stack follow -p shop --branch main --secret shop-git-token {remote.url}")
     expect(main).not_to_contain_text("hush")
 
-    submit_field(page, "PORT", "8080")
+    submit_field(page, "PORT", "8090")  # the stack stays, and the lines for a Dockerfile publish 8080
     expect(page.get_by_role("region", name="Build log")).to_contain_text("compiled 42 assets")
-    expect(page.get_by_role("region", name="Addresses").get_by_role("link", name="8080")).to_be_visible()
+    expect(page.get_by_role("region", name="Addresses").get_by_role("link", name="8090")).to_be_visible()
     (service,) = json.loads(shoald.shoal("service", "inspect", "shop_web").stdout)
     environment = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
     assert {f"PASSWORD={PASSWORD}", f"SALT={MULTILINE_KEY}"} <= set(environment)
