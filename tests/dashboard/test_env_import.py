@@ -113,5 +113,5 @@ def test_uploaded_file_is_saved_applied_and_announced(
     (request,) = sink.messages()
     deploy = request["body"]["Deploy"]
     assert (deploy["Revision"], deploy["Note"]) == (2, "variables PASSWORD")
-    assert deploy["Addresses"] == []  # its only name is under .localhost
+    assert deploy["Addresses"] == ["https://shop.localhost"]
     assert "PASSWORD=grüner-apfel" in shoald.shoal("service", "inspect", "shop_web").stdout
