@@ -27,7 +27,7 @@ class LossyRelay(socketserver.ThreadingTCPServer):
     def __init__(self, connect: Callable[[], socket.socket]) -> None:
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
         self.address = f"127.0.0.1:{self.server_address[1]}"
-        self.large_requests = 0
+        self.has_dropped_response = False
         self.is_closing = False
         self._connect = connect
 
@@ -44,10 +44,9 @@ class LossyRelay(socketserver.ThreadingTCPServer):
                         server.sendall(data)
                         continue
 
-                    if request_size > LARGE:
-                        self.large_requests += 1
-                        if self.large_requests == 1:
-                            return
+                    if request_size > LARGE and not self.has_dropped_response:
+                        self.has_dropped_response = True
+                        return
                     request_size = 0
                     client.sendall(data)
 
@@ -81,8 +80,9 @@ def check_write_is_not_repeated(page: Page, shoald: Daemon, relay: LossyRelay, n
 
     error = dialog.locator(".error-text:not(:empty)")
     expect(error).to_be_visible()
-    assert relay.large_requests == 2
-    assert "The outcome is unknown" in error.inner_text()  # a second execution would find that the name is taken
+    assert relay.has_dropped_response
+    # Only the server's response to a resent write has this text. A second execution would find that the name is taken.
+    assert "The connection was lost. The outcome is unknown" in error.inner_text()
     assert name in shoald.docker("secret", "ls")
 
     dialog.get_by_label("Name").fill(f"{name}-2")
