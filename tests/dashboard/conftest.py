@@ -80,7 +80,7 @@ class MockServerThread:
         self._wait(self._start())
 
     async def _start(self) -> None:
-        self._runner = web.AppRunner(self.mock.app(), shutdown_timeout=1)
+        self._runner = web.AppRunner(self.mock.app(), shutdown_timeout=1, handler_cancellation=True)
         await self._runner.setup()
         self._listener = socket.create_server(("127.0.0.1", self.port))
         self.port = self._listener.getsockname()[1]
@@ -106,6 +106,9 @@ class MockServerThread:
             if transport.get_extra_info("socket").fileno() != -1:
                 transport.abort()
         await asyncio.sleep(0)  # transports close their sockets in the next iteration
+
+        # aiohttp does not wait for the handlers that it cancels.
+        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
 
     def run_in_loop(self, action: Callable[[], object]) -> None:
         """Run `action` on the server's event loop."""
