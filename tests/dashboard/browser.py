@@ -96,6 +96,10 @@ def navigate(page: Page, *parts: str) -> None:
     """Navigate to another dashboard page without reloading."""
     path = "/".join(parts)
     page.evaluate("hash => { location.hash = hash }", f"#/{path}")
-    current_link = page.locator("nav:not([aria-label=Application]) a[aria-current=page]")
+    if path.startswith("stacks/"):  # a stack's page hides the section's tabs, so only the menu has a current link
+        expect(page.locator("nav[aria-label=Stacks]")).to_have_count(0)
+        current_link = page.locator("nav[aria-label=Pages] a[aria-current]")
+    else:
+        current_link = page.locator("nav:not([aria-label=Application]) a[aria-current=page]")
     expect(current_link).to_have_attribute("href", f"#/{path.partition('/')[0]}")
     expect(page.locator("h1")).to_be_visible()
