@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Page, expect, sync_playwright
+from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Page, Route, expect, sync_playwright
 
 from tests.harness.machine import run
 
@@ -90,6 +90,19 @@ def checked_pages(browser: Browser) -> Iterator[PageOpener]:
     for context in contexts:
         context.close()
     assert not errors, "\n".join(errors)
+
+
+@contextmanager
+def unanswered_requests(page: Page, url: str) -> Iterator[list[Route]]:
+    """Hold the requests that match `url`, and abort them on exit, because Playwright leaks a task for each unhandled one."""
+    held: list[Route] = []
+    page.route(url, lambda route: held.append(route))
+    try:
+        yield held
+    finally:
+        page.route(url, lambda route: route.abort())  # takes precedence, so no further request is held
+        for route in held:
+            route.abort()
 
 
 def navigate(page: Page, *parts: str) -> None:

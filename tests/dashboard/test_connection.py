@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.browser import navigate
+from tests.dashboard.browser import navigate, unanswered_requests
 from tests.dashboard.live_node import button
 
 WATCH_PATH = "/shoal/v1/cluster/watch"
@@ -40,16 +40,15 @@ def test_silent_server_is_noticed_and_its_write_is_not_repeated(visit, serve):
     page.clock.install()
     page.reload()
     open_receiver_form(page)
-    writes = []
-    page.route("**/receivers", lambda route: writes.append(route.request.method))  # never responds
-    with page.expect_request("**/receivers"):
-        button(page.get_by_role("dialog"), "Add").click()
+    with unanswered_requests(page, "**/receivers") as held:
+        with page.expect_request("**/receivers"):
+            button(page.get_by_role("dialog"), "Add").click()
 
-    with page.expect_websocket(lambda socket: WATCH_PATH in socket.url):
-        page.clock.fast_forward(30_000)  # no keepalive arrives in this time
-        expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(UNKNOWN_OUTCOME)
-    expect(page.locator(".connection-banner")).to_have_count(0)
-    assert writes == ["POST"]
+        with page.expect_websocket(lambda socket: WATCH_PATH in socket.url):
+            page.clock.fast_forward(30_000)  # no keepalive arrives in this time
+            expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(UNKNOWN_OUTCOME)
+        expect(page.locator(".connection-banner")).to_have_count(0)
+        assert [route.request.method for route in held] == ["POST"]
 
 
 def test_error_of_a_closed_form_appears_as_a_toast(visit, serve):

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.dashboard.browser import PHONE, navigate
+from tests.dashboard.browser import PHONE, navigate, unanswered_requests
 
 PAGES = [
     "/",
@@ -202,9 +202,9 @@ def test_last_line_of_an_error_is_not_truncated(visit, serve, width):
 
 def test_resource_list_shows_that_it_is_loading(visit, serve):
     page = visit(serve(12).address)
-    page.route("**/secrets", lambda route: None)  # never responds
-    navigate(page, "secrets")
-    expect(page.get_by_text("Loading…")).to_be_visible()
+    with unanswered_requests(page, "**/secrets"):
+        navigate(page, "secrets")
+        expect(page.get_by_text("Loading…")).to_be_visible()
 
 
 def test_expired_session_shows_login(visit, serve):
