@@ -9,9 +9,10 @@ import aiohttp
 import pytest
 
 from common.auth import grants
-from common.errors import NotFound
+from common.errors import NotFound, Unavailable
 from common.identity.tls import NodeTlsContexts, pinned_roots_tls_context
 from common.net import tunnel_api
+from common.protocol import wire
 from examples.lab.processes import load_factor
 from tests.harness.identities import RootIssuer
 from tests.harness.peer_cluster import CLUSTER_KEY, DATA, DIGEST, PRIVATE, FakeUpstream, PeerCluster, PeerNode
@@ -186,6 +187,25 @@ async def test_queued_download_is_not_offered_to_peers(cluster: PeerCluster) -> 
     cluster.index.add_holder("a", raw_digest(DIGEST), public=True)
     with node_a.sharing.downloads.register(DIGEST, len(DATA), public=True):
         assert await asyncio.wait_for(other.fetch_blob(FakeUpstream()), 60) == DATA
+
+
+async def test_replica_holder_is_not_read_while_it_downloads_from_the_reader(cluster: PeerCluster) -> None:
+    reader, holder = await cluster.add_node("a"), await cluster.add_node("b")
+    replica = wire.BlobSourceReply(id="", node_id="b", address=holder.server.address, grant=cluster.grant("b", "a"))
+    upstream = FakeUpstream(open_to=400_000)
+    async with asyncio.TaskGroup() as group:
+        group.create_task(reader.fetch_blob(upstream))
+        await eventually(lambda: reader.bytes_done() > 0)
+        group.create_task(holder.fetch_blob(FakeUpstream()))
+        await eventually(lambda: holder.bytes_done() > 0)
+
+        with pytest.raises(Unavailable, match="is still downloading"):
+            async with reader.sharing.open(replica, DIGEST, 0):
+                pass
+        upstream.release()
+
+    async with reader.sharing.open(replica, DIGEST, 0) as stream:
+        assert b"".join([chunk async for chunk in stream.chunks]) == DATA
 
 
 async def test_blob_without_size_or_upstream_comes_from_a_complete_holder(cluster: PeerCluster) -> None:

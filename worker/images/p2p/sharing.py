@@ -110,8 +110,13 @@ class PeerBlobSharing:
 
     @asynccontextmanager
     async def open(self, source: BlobSourceReply, digest: str, offset: int) -> AsyncIterator[BlobStream]:
-        """Stream a blob from a node that is known to hold it, starting at `offset`."""
-        async with self.peers.keep_open(), open_blob(self.peers, source, digest, offset) as (stream, _):
+        """Stream a blob from a node that is known to hold it, starting at `offset`.
+
+        Raises Unavailable if that node is downloading the blob. Its source may be this node, and each would wait for the other.
+        """
+        async with self.peers.keep_open(), open_blob(self.peers, source, digest, offset) as (stream, is_complete):
+            if not is_complete:
+                raise Unavailable(f"node {source.node_id} is still downloading blob {digest}: try again later")
             yield stream
 
     def active_download(self, digest: str) -> PartialBlob | None:
