@@ -64,7 +64,6 @@ class ErrorCode(StrEnum):
     NO_SUCH_CONTAINER = "no_such_container"
     NO_SUCH_IMAGE = "no_such_image"
     PULL_DENIED = "pull_denied"  # rejects a deploy; see Reason.PULL_DENIED
-    OTHER_PLATFORM = "other_platform"  # the node has the image only for another platform
     KEPT_BASE_UNAVAILABLE = "kept_base_unavailable"  # fails the build of a service with data
     WHOLE_CONTEXT_NEEDED = "whole_context_needed"  # fails a build with `partial=1`, which the client then repeats
 

@@ -13,7 +13,7 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_DAEMON, ApiError, CliError
 from cli.api.urls import with_query
-from cli.escape import echo, escape_control_chars
+from cli.escape import echo
 from cli.flags.field import Decorator, build_request_body, option_group, set_dotted_path
 from cli.flags.typed import read_options
 from cli.flags.usage import as_usage_error
@@ -95,32 +95,21 @@ def create_container(client: DaemonClient, ctx: click.Context, request: dict[str
 
 def _create_with_pull(client: DaemonClient, flags: _CreateFlags, request: dict[str, Any]) -> Any:
 
-    def create(*, can_pull: bool = False) -> Any:
-        query = {"name": flags.name, "platform": flags.platform, "can-pull": can_pull or None}
+    def create() -> Any:
+        query = {"name": flags.name, "platform": flags.platform}
         return client.post(with_query("/containers/create", query), request)
 
     if flags.pull == "always":
         _pull_to_stderr(client, flags)
     try:
-        return create(can_pull=flags.pull == "missing")
+        return create()
     except ApiError as error:
-        if error.code == ErrorCode.OTHER_PLATFORM:
-            _try_to_pull_native_image(client, flags, error.reason)
-            return create()
         if flags.pull != "missing" or error.status != 404 or error.code != ErrorCode.NO_SUCH_IMAGE:
             raise
     echo(f"Unable to find image '{flags.image}' locally", err=True)
     _suggest_compose_run(flags.image)
     _pull_to_stderr(client, flags)
     return create()
-
-
-def _try_to_pull_native_image(client: DaemonClient, flags: _CreateFlags, reason: str) -> None:
-    echo(escape_control_chars(f"Pulling, because {reason}"), err=True)
-    try:
-        _pull_to_stderr(client, flags)
-    except CliError as error:
-        echo(escape_control_chars(f"WARNING: using the local image: {error.message}"), err=True)
 
 
 def _suggest_compose_run(image: str) -> None:

@@ -152,12 +152,18 @@ def test_build_for_another_platform_does_not_decide_later_ones(site: Site, base:
 
 
 def test_container_gets_the_requested_platform_or_else_the_nodes(site: Site, base: MovingBase) -> None:
-    assert site.create("--platform", "linux/arm64") == "arm64 1"
-    assert site.create("--pull", "never") == "arm64 1"
-    assert "does not match the detected host platform" in site.output
-    assert site.create("--platform", "linux/amd64") == "amd64 1"
-    assert site.create("--platform", "linux/arm64") == "arm64 1"
+    assert site.build("--platform", "linux/arm64") == "arm64 1"
     assert site.create() == "amd64 1"
+
+    assert site.create("--platform", "linux/arm64") == "arm64 1"
+    assert site.create("--platform", "linux/amd64") == "amd64 1"
+
+
+def test_container_gets_the_platform_that_the_user_pulled(site: Site, base: MovingBase) -> None:
+    site.shoal("pull", "--platform", "linux/arm64", base.name)
+
+    assert site.create() == "arm64 1"
+    assert "does not match the detected host platform" in site.output
 
 
 def test_image_of_another_platform_stays_if_no_registry_has_a_better_one(site: Site, base: MovingBase) -> None:

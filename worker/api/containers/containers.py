@@ -110,9 +110,7 @@ class _ContainerEndpoints:
         host, runtime_warnings = apply_top_level_runtime(
             host, body.runtime, available_runtimes(self._settings) if body.runtime else ()
         )
-        platform_warnings = check_image_platform(
-            self._catalog, body.image, request.query.get("platform", ""), can_pull=query_bool(request, "can-pull")
-        )
+        platform_warnings = check_image_platform(self._catalog, body.image, request.query.get("platform", ""))
         container, warnings = await self._containers.create_with_warnings(
             request.query.get("name", ""),
             _container_config(body),

@@ -6,13 +6,12 @@ from common.errors import NotFound
 from common.reasons import ErrorCode
 from worker.images.catalog import ImageCatalog
 from worker.images.distribution import platforms
-from worker.images.distribution.foreign_images import is_pulled_for_other_platform
 
 
-def check_image_platform(catalog: ImageCatalog, name: str, platform: str, *, can_pull: bool) -> list[str]:
+def check_image_platform(catalog: ImageCatalog, name: str, platform: str) -> list[str]:
     """Return warnings, or raise NotFound so that the client pulls the image. Raises InvalidArgument.
 
-    Docker's clients fail if that pull does. Without `platform`, only a client that sets `can_pull` is therefore asked to pull.
+    As in Docker, a request without `platform` gets the local image, whatever its platform.
     """
     requested = platforms.parse_platform(platform) if platform else None
     if not name:
@@ -33,8 +32,6 @@ def check_image_platform(catalog: ImageCatalog, name: str, platform: str, *, can
     if platforms.is_native(config):
         return []
     host = platforms.host_platform()
-    if can_pull and is_pulled_for_other_platform(catalog, name):
-        raise NotFound(f"image {name} is for {actual}, but this node runs {host}", code=ErrorCode.OTHER_PLATFORM)
     return [
         f"The requested image's platform ({actual}) does not match the detected host platform ({host}) "
         "and no specific platform was requested"
