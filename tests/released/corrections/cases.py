@@ -7,6 +7,8 @@ from tests.released.corrections.build_platforms import build_for_declared_platfo
 from tests.released.corrections.dns_settings import repeat_dns_provider
 from tests.released.corrections.failovers import (
     choose_replica_of_dead_workers,
+    drain_primary_with_device,
+    drain_primary_with_idle_reader,
     kill_primary_with_idle_reader,
     make_primary_read_only,
     schedule_backup_to_directory,
@@ -41,7 +43,9 @@ from tests.released.corrections.silent_nodes import (
     count_dead_workers,
     cut_off_scheduled_run,
     cut_off_site,
+    kill_workers_of_site,
     report_dead_workers,
+    restart_manager_without_network,
 )
 from tests.released.corrections.waiting_drains import update_during_drain
 from tests.released.freeze import DIRECTORY
@@ -126,6 +130,16 @@ CORRECTIONS = {
     "arm-move": Correction("Platforms of builds", "amd64", "arm64", scenario=deploy_after_drain, workers=1),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
     "ready-nodes": Correction("Count of ready nodes", "3 ready", "1 ready", scenario=count_dead_workers, workers=2),
+    "restart-wait": Correction(
+        "Wait after a restart", "down", "ready", scenario=restart_manager_without_network, workers=2
+    ),
+    "wait-successor": Correction(
+        "Successors during a wait", "down", "running", scenario=kill_workers_of_site, workers=2
+    ),
+    "reader-drain": Correction(
+        "Drains and idle readers", "down", "failed over", scenario=drain_primary_with_idle_reader, workers=1
+    ),
+    "device-drain": Correction("Drains and devices", "moved", "stays", scenario=drain_primary_with_device, workers=1),
     "chosen-replica": Correction(
         "Choice during a wait", "refused", "failed over", scenario=choose_replica_of_dead_workers, workers=2
     ),

@@ -24,9 +24,17 @@ services:
 _READER = """
   dump: {image: busybox, command: "true", volumes: ["data:/data:ro", "dumps:/dumps"]}
 """
+_CONSTRAINED_READER = """
+  dump:
+    image: busybox
+    command: "true"
+    volumes: ["data:/data:ro"]
+    deploy: {placement: {constraints: [node.hostname == worker1]}}
+"""
+_DEVICE = "/etc/scanner"  # the hosts share /dev
 
 
-def _deploy_database(node: Node, name: str, other_services: str = "") -> None:
+def _deploy_database(node: Node, name: str, further_lines: str = "") -> None:
     manager, *workers = node.lab.hosts
     volumes = (
         f"volumes: {{data: {{x-shoal: {{copies: {len(workers)}, failover_after: {_FAILOVER_AFTER}s}}}}, dumps: {{}}}}"
@@ -35,7 +43,7 @@ def _deploy_database(node: Node, name: str, other_services: str = "") -> None:
 
     for host in others:
         manager.docker("node", "update", "--availability", "pause", host.name)
-    node.run_shell(name, f"cat >compose.yaml <<'END'\n{_DATABASE}{other_services}{volumes}\nEND\nshoal up -d")
+    node.run_shell(name, f"cat >compose.yaml <<'END'\n{_DATABASE}{further_lines}{volumes}\nEND\nshoal up -d")
     node.lab.cluster.until_running(f"{name}_db", 1)
     for host in others:
         manager.docker("node", "update", "--availability", "active", host.name)
@@ -86,6 +94,27 @@ def kill_primary_with_idle_reader(node: Node, name: str) -> str:
 
     node.lab.host("worker1").kill()
     return _await_failover(node, name)
+
+
+def drain_primary_with_idle_reader(node: Node, name: str) -> str:
+    _deploy_database(node, name, _CONSTRAINED_READER)
+    node.run_shell(name, "shoal compose wait dump")
+
+    node.lab.hosts[0].docker("node", "update", "--availability", "drain", "worker1")
+    return _await_failover(node, name)
+
+
+def drain_primary_with_device(node: Node, name: str) -> str:
+    manager, worker = node.lab.hosts
+    worker.run("mknod", _DEVICE, "c", "1", "3")
+    _deploy_database(node, name, f"    devices: [{_DEVICE}]\n")
+
+    def has_moved() -> bool:
+        listed = call_host_api(manager, "/shoal/v1/cluster/volumes")
+        return any(each["Home"] == manager.name for each in listed)
+
+    manager.docker("node", "update", "--availability", "drain", worker.name)
+    return "moved" if happens_within(_MARGIN, has_moved) else "stays"
 
 
 def make_primary_read_only(node: Node, name: str) -> str:

@@ -3,9 +3,12 @@
 from examples.lab.layout import LabError
 from tests.harness.lab import call_host_api, service_containers
 from tests.harness.services import IMAGE, SLEEP
+from tests.released.corrections.deadlines import happens_within
 from tests.released.node import Node
 
 ON_WORKER = ("--constraint", "node.hostname==worker1")
+
+_SUCCESSOR_TIMEOUT = 30  # seconds
 
 
 def cut_off_site(node: Node, name: str) -> str:
@@ -43,8 +46,12 @@ def _cut_off_worker(node: Node, service: str) -> str:
 
 
 def kill_workers(node: Node) -> None:
-    cluster = node.lab.cluster
     node.lab.each(lambda host: host.kill(), node.lab.workers)
+    _await_silence(node)
+
+
+def _await_silence(node: Node) -> None:
+    cluster = node.lab.cluster
     marks = ("node", "inspect", "--format", "{{.Status.Message}}", "worker1")
     cluster.until(lambda: cluster.ask(*marks).strip(), "the manager notices the silence", timeout=60)
 
@@ -68,3 +75,25 @@ def count_dead_workers(node: Node, name: str) -> str:
     kill_workers(node)
     report = call_host_api(node.lab.hosts[0], "/shoal/v1/cluster/status")
     return f"{report['Cluster']['ReadyNodes']} ready"
+
+
+def restart_manager_without_network(node: Node, name: str) -> str:
+    """Return the state that the restarted manager gives a healthy worker."""
+    manager = node.lab.hosts[0]
+    manager.stop()
+    node.lab.cut(manager.name)
+    manager.start()
+
+    _await_silence(node)
+    return node.lab.cluster.ask("node", "inspect", "--format", "{{.Status.State}}", "worker1").strip()
+
+
+def kill_workers_of_site(node: Node, name: str) -> str:
+    manager = node.lab.hosts[0]
+    manager.docker("node", "update", "--availability", "pause", manager.name)
+    manager.docker("service", "create", "--detach", "--name", name, IMAGE, *SLEEP)
+    node.lab.cluster.until_running(name, 1)
+    manager.docker("node", "update", "--availability", "active", manager.name)
+
+    kill_workers(node)
+    return "running" if happens_within(_SUCCESSOR_TIMEOUT, lambda: service_containers(manager, name)) else "down"
