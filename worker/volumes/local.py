@@ -189,19 +189,25 @@ class LocalVolumeStore:
     async def _replace_volume(
         self, name: str, labels: Mapping[str, str], record: VolumeEpochRecord, staging: Path
     ) -> None:
-        """Set the volume aside and give its name to `staging`, or else change nothing. The caller holds the volume's lock."""
+        """Set the volume aside and give its name to `staging`, or else change nothing. The caller holds the volume's lock.
+
+        No other task runs between the two renames. A report without the volume would tell the managers that its data is lost.
+        """
         self._require_idle(name)
         info = self.get(name)
         previous = self._epoch_records.get(name) or VolumeEpochRecord(epoch=0)
         aside = self.choose_set_aside_name(name, self._primary_epochs.get(name) or 1)
         inherited = {key: value for key, value in (info.labels or {}).items() if key != FIRST_CREATED}
+        restored = self._build_info(name, {}, {**inherited, **labels})
 
         try:
             with translate_disk_full("the volume"):
                 self._write_epoch_record(name, previous)
                 await asyncio.to_thread(prepare_undo, staging, name, aside)
+                await asyncio.to_thread(_sync_filesystem, staging)
+                await asyncio.to_thread(_write_records, staging, restored, record)
                 self._set_aside(info, aside)
-                await self._create(name, {}, {**inherited, **labels}, record, staging)
+                self._install_directory(staging, name)
         except (OSError, NoSpace):
             if undo_replacement(staging):
                 self._volumes.pop(aside, None)
@@ -210,6 +216,7 @@ class LocalVolumeStore:
                 self._epoch_records[name] = previous
                 self._list_cache = None
             raise
+        self._register(restored, record)
         await remove_tree(self._directory / name / UNDO_DIR)
 
     def label_restored_volume(self, name: str, labels: Mapping[str, str]) -> None:
@@ -467,21 +474,28 @@ class LocalVolumeStore:
         record: VolumeEpochRecord | None,
         content: Path | None = None,
     ) -> VolumeInfo:
-        info = VolumeInfo(
+        info = self._build_info(name, options, labels)
+        with translate_disk_full("the volume"):
+            await asyncio.to_thread(self._create_on_disk, info, content, record)
+        self._register(info, record)
+        return info
+
+    def _build_info(self, name: str, options: dict[str, str], labels: dict[str, str]) -> VolumeInfo:
+        return VolumeInfo(
             name=name,
             mountpoint=str(self._data_dir(name)),
             created_at=datetime.now(UTC).isoformat(timespec="seconds").replace("+00:00", "Z"),
             labels=labels or None,
             options=options or None,
         )
-        with translate_disk_full("the volume"):
-            await asyncio.to_thread(self._create_on_disk, info, content, record)
+
+    def _register(self, info: VolumeInfo, record: VolumeEpochRecord | None) -> None:
         if record:
-            self._epoch_records[name] = record
-        self._volumes[name], self._list_cache = info, None
-        self._populated.discard(name)
-        self._publish_event("create", name)
-        return info
+            self._epoch_records[info.name] = record
+        self._volumes[info.name] = info
+        self._list_cache = None
+        self._populated.discard(info.name)
+        self._publish_event("create", info.name)
 
     def _create_on_disk(self, info: VolumeInfo, content: Path | None, record: VolumeEpochRecord | None) -> None:
         staging = content or self._directory / f".new-{info.name}"
@@ -489,11 +503,11 @@ class LocalVolumeStore:
             _create_data_dir(staging / "_data")
         else:
             _sync_filesystem(content)
-        os.chmod(staging, 0o711)
-        if record:
-            write_file_atomically(staging / EPOCH_FILE, msgspec.json.encode(record))
-        write_file_atomically(staging / "volume.json", msgspec.json.encode(info))
-        os.rename(staging, self._directory / info.name)
+        _write_records(staging, info, record)
+        self._install_directory(staging, info.name)
+
+    def _install_directory(self, staging: Path, name: str) -> None:
+        os.rename(staging, self._directory / name)
         fsync_directory(self._directory)
 
     def get(self, name: str) -> VolumeInfo:
@@ -626,6 +640,13 @@ class LocalVolumeStore:
         self._events.publish("volume", action, name, {"driver": "local", **attributes})
         if action in ("create", "destroy"):
             self.changed.set()
+
+
+def _write_records(staging: Path, info: VolumeInfo, record: VolumeEpochRecord | None) -> None:
+    os.chmod(staging, 0o711)
+    if record:
+        write_file_atomically(staging / EPOCH_FILE, msgspec.json.encode(record))
+    write_file_atomically(staging / "volume.json", msgspec.json.encode(info))
 
 
 async def _write_history(directory: Path, history: VolumeHistory) -> None:

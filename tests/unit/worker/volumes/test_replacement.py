@@ -1,5 +1,6 @@
-"""Tests that a restore which fails between its two renames leaves the volume as it was."""
+"""Tests that a restore replaces a volume in one step, or leaves it as it was."""
 
+import asyncio
 import errno
 import shutil
 from pathlib import Path
@@ -31,7 +32,7 @@ async def test_error_or_crash_puts_the_volume_back(tmp_path: Path, monkeypatch: 
         shutil.copytree(root, crashed)
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(volumes, "_create_on_disk", fail)
+    monkeypatch.setattr(volumes, "_install_directory", fail)
     with pytest.raises(NoSpace):
         async with volumes.restore_into("data", set_aside=True) as directory:
             (directory / "note").write_text("saved")
@@ -40,3 +41,20 @@ async def test_error_or_crash_puts_the_volume_back(tmp_path: Path, monkeypatch: 
         assert ([*store.list()], store.epochs()) == ([info], {"data": 3})
     for each in (root, crashed):
         assert (each / "volumes/data/_data/note").read_text() == "current"
+
+
+async def test_volume_exists_throughout_its_restore(tmp_path: Path) -> None:
+    volumes = await open_volumes(tmp_path)
+    await volumes.create("data")
+
+    async def restore() -> None:
+        async with volumes.restore_into("data", set_aside=True) as directory:
+            (directory / "note").write_text("saved")
+
+    observed = set()
+    async with asyncio.TaskGroup() as group:
+        restoring = group.create_task(restore())
+        while not restoring.done():
+            observed.add(frozenset(volumes.names()))
+            await asyncio.sleep(0)
+    assert observed == {frozenset({"data"}), frozenset({"data", "data.before-1"})}
