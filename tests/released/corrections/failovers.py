@@ -25,6 +25,7 @@ _READER = """
   dump: {image: busybox, command: "true", volumes: ["data:/data:ro", "dumps:/dumps"]}
 """
 _CONSTRAINED_READER = """
+services:
   dump:
     image: busybox
     command: "true"
@@ -97,8 +98,8 @@ def kill_primary_with_idle_reader(node: Node, name: str) -> str:
 
 
 def drain_primary_with_idle_reader(node: Node, name: str) -> str:
-    _deploy_database(node, name, _CONSTRAINED_READER)
-    node.run_shell(name, "shoal compose wait dump")
+    _deploy_database(node, name)
+    node.run_shell(name, f"echo '{_CONSTRAINED_READER}' >compose.override.yaml; shoal up -d; shoal compose wait dump")
 
     node.lab.hosts[0].docker("node", "update", "--availability", "drain", "worker1")
     return _await_failover(node, name)

@@ -54,6 +54,9 @@ def replicate_into_reserve(node: Node, name: str) -> str:
     _, worker = node.lab.hosts
     worker.run("dd", "if=/dev/zero", "of=/var/lib/shoal/rows", "bs=1M", "count=500")  # makes the reserve 30 MiB
     worker.fill(leave=_REPLICA_SPACE)
+    worker.stop()  # a running node reports its free space only every five minutes
+    worker.start()
+    node.lab.cluster.until_ready()
     _push_large_image(node)
 
     def find_outcome() -> str:
