@@ -568,6 +568,13 @@ class TargetPorts(Spec, frozen=True, kw_only=True):
     published: dict[str, int] = {}  # by ingress port, such as "8080/tcp"
 
 
+class TaskEndpoint(Spec, frozen=True, kw_only=True):
+    """Records the parts of a service's endpoint that a task gets only when it is created."""
+
+    host_ports: list[PortConfig] = []
+    uses_ingress: bool = False
+
+
 class StopProgress(Spec, frozen=True, kw_only=True):
     """Tracks a stop until the service's tasks have exited (manager/state/services/stop_order.py).
 
@@ -585,7 +592,8 @@ class Service(Object, frozen=True, kw_only=True):
 
     `spec_version` identifies the task template, including host-mode ports. It changes when a new template requires new tasks, and
     a rollback restores the old number. Tasks reference it instead of copying the spec, and `past_templates` keeps the templates
-    that tasks may still run. `past_ports` keeps their target ports. Only manager/state/tasks/specs.py writes these three fields.
+    that tasks may still run. `past_ports` keeps their target ports, and `past_endpoints` their host-mode ports and ingress
+    attachment. Only manager/state/tasks/specs.py writes these four fields.
 
     - `respecified_at`: the object version on which the last change to `spec` was based. A client with a later version has seen
       that change.
@@ -626,6 +634,7 @@ class Service(Object, frozen=True, kw_only=True):
     spec_version: Version = Version()
     past_templates: dict[int, TaskSpec] = field(default_factory=dict)
     past_ports: dict[int, TargetPorts] = field(default_factory=dict)
+    past_endpoints: dict[int, TaskEndpoint] = field(default_factory=dict)
     respecified_at: int = 0
     scaled_at: int = 0
     scaling: ScalingStatus | None = None

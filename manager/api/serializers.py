@@ -68,6 +68,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "spec_version",
         "past_templates",
         "past_ports",
+        "past_endpoints",
         "slot_hostnames",
         "request_failures",
         "accepted_images",

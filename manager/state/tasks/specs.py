@@ -1,6 +1,7 @@
 """Versions a service's task template, and looks up the spec of a task by its version.
 
-This module owns `Service.spec_version`, `past_templates` and `past_ports`. The API and the dispatcher fill in the rest of a task.
+This module owns `Service.spec_version`, `past_templates`, `past_ports` and `past_endpoints`.
+The API and the dispatcher fill in the rest of a task.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from common.model.service import (
     Reservation,
     ResourceRequirements,
     TargetPorts,
+    TaskEndpoint,
     TaskRestartPolicy,
 )
 from common.model.shared import EMPTY_LABEL, EXTERNAL_LABEL, BindOptions, HealthConfig, Mount, VolumeOptions
@@ -92,6 +94,20 @@ def uses_ingress(spec: ServiceSpec) -> bool:
     """Return whether the service has an ingress port or a route, which puts its tasks on the ingress network."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
     return any(port.publish_mode == "ingress" for port in ports) or bool(all_web_routes(spec))
+
+
+def _task_endpoint(spec: ServiceSpec) -> TaskEndpoint:
+    return TaskEndpoint(host_ports=host_mode_ports(spec), uses_ingress=uses_ingress(spec))
+
+
+def _suits_spec(endpoint: TaskEndpoint, spec: ServiceSpec) -> bool:
+    """Return whether a task with this endpoint can serve the spec's ports and routes."""
+    return endpoint.host_ports == host_mode_ports(spec) and (endpoint.uses_ingress or not uses_ingress(spec))
+
+
+def _has_other_endpoint(service: Service, version: int, spec: ServiceSpec) -> bool:
+    endpoint = service.past_endpoints.get(version)  # releases before 0.8.0 recorded none
+    return endpoint is not None and not _suits_spec(endpoint, spec)
 
 
 def route_ports(spec: ServiceSpec) -> dict[str, int]:
@@ -252,8 +268,10 @@ def without_placement(spec: TaskSpec) -> TaskSpec:
 def is_version_outdated(service: Service, version: int) -> bool:
     """Return whether all tasks of the older `version` must be replaced. A change of placement alone does not require that.
 
-    Identical templates mean that the version was created for another reason, such as a change of host ports.
+    Identical templates mean that the version was created for another reason, such as a forced update.
     """
+    if _has_other_endpoint(service, version, service.spec):
+        return True
     old, current = task_template_at_version(service, version), service.spec.task_template
     return old == current or not is_same_task_template(without_placement(old), without_placement(current))
 
@@ -295,13 +313,19 @@ def prune_past_task_templates(service: Service, used: set[int]) -> Service:
     used = used | retained_versions(service)
     templates = {version: spec for version, spec in service.past_templates.items() if version in used}
     ports = {version: ports for version, ports in service.past_ports.items() if version in templates}
-    return replace(service, past_templates=templates, past_ports=ports)
+    endpoints = {version: endpoint for version, endpoint in service.past_endpoints.items() if version in templates}
+    return replace(service, past_templates=templates, past_ports=ports, past_endpoints=endpoints)
+
+
+def _record_endpoint(service: Service) -> dict[int, TaskEndpoint]:
+    """Return `past_endpoints` with an entry for the current version, before the spec is replaced."""
+    return service.past_endpoints | {service.spec_version.index: _task_endpoint(service.spec)}
 
 
 def force_new_version(service: Service) -> Service:
     """Return `service` with the same spec under a new version, so that all tasks are replaced."""
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
-    service = replace(service, past_ports=_record_target_ports(service))
+    service = replace(service, past_ports=_record_target_ports(service), past_endpoints=_record_endpoint(service))
     return replace(service, spec_version=Version(index=max(past) + 1), past_templates=past, canary_state=None)
 
 
@@ -322,9 +346,7 @@ def apply_service_spec(
     same = is_same_task_template(without_mutable_fields(after), without_mutable_fields(before)) or (
         in_place and only_secrets_or_configs_differ(before, after)
     )
-    same_ports = host_mode_ports(spec) == host_mode_ports(service.spec) and uses_ingress(spec) <= uses_ingress(
-        service.spec
-    )
+    same_ports = _suits_spec(_task_endpoint(service.spec), spec)
     if same and same_ports and restored_version not in service.past_templates:
         return replace(service, spec=spec)
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
@@ -332,9 +354,12 @@ def apply_service_spec(
     if restored_version is not None and restored_version in past:
         version = restored_version
     elif same_ports:
-        version = max(
-            (index for index, old in past.items() if is_same_task_template(old, spec.task_template)), default=version
-        )
+        identical = (index for index, old in past.items() if is_same_task_template(old, spec.task_template))
+        version = max((index for index in identical if not _has_other_endpoint(service, index, spec)), default=version)
     past.pop(version, None)
-    service = replace(service, past_ports={n: ports for n, ports in _record_target_ports(service).items() if n in past})
+    service = replace(
+        service,
+        past_ports={index: ports for index, ports in _record_target_ports(service).items() if index in past},
+        past_endpoints={index: endpoint for index, endpoint in _record_endpoint(service).items() if index in past},
+    )
     return replace(service, spec=spec, spec_version=Version(index=version), past_templates=past, canary_state=None)

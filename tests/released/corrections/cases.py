@@ -169,5 +169,6 @@ CORRECTIONS = {
     "build-keys": Correction("Several build platforms", wrong="stopped", right="running"),
     "static-addresses": Correction("Static addresses", wrong="stopped", right="running"),
     "hard-link": Correction("Hard links in images", wrong="0", right="1001"),
+    "ignored-port": Correction("Ports and routes in other changes", wrong="published", right="closed"),
     "host-dns": Correction("Changed DNS servers", "outdated", "current", scenario=change_host_dns),
 }

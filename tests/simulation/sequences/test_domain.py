@@ -30,6 +30,10 @@ def test_seeded_sequence_violates_no_invariant(seed: int) -> None:
     run_steps(generate_domain_steps(seed, 25), log=print)
 
 
+def test_host_port_is_released_when_a_route_replaces_it() -> None:
+    run_steps(["domain-claim host", "domain-claim wildcard", ENABLE], log=print)
+
+
 @pytest.mark.parametrize("check", BUGS)
 def test_missing_check_is_found(check: str, monkeypatch: pytest.MonkeyPatch) -> None:
     steps, invariant = BUGS[check]

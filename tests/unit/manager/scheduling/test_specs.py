@@ -1,10 +1,16 @@
 """Tests task template versions: when they change, when one is reused, and which template a task runs."""
 
+import pytest
 from msgspec.structs import replace
 
 from common.model import ContainerSpec, EndpointSpec, PortConfig, Service, ServiceSpec, TaskSpec, Version
-from common.model.service import SecretReference
-from manager.state.tasks.specs import apply_service_spec, prune_past_task_templates, task_template_at_version
+from common.model.service import Placement, SecretReference, TaskRestartPolicy
+from manager.state.tasks.specs import (
+    apply_service_spec,
+    is_version_outdated,
+    prune_past_task_templates,
+    task_template_at_version,
+)
 
 
 def spec(image: str, *host_ports: int, **labels: str) -> ServiceSpec:
@@ -76,3 +82,37 @@ def test_secret_change_keeps_the_version_if_tasks_reload_in_place() -> None:
     assert apply_service_spec(first, spec_with_secret("2", "b"), in_place=True).spec_version.index == 2
     without_signal = service(spec_with_secret("1", signal=""))
     assert apply_service_spec(without_signal, spec_with_secret("2", signal=""), in_place=True).spec_version.index == 2
+
+
+PLACEMENT = {"placement": Placement(constraints=["node.role==worker"])}
+MUTABLE_CHANGES = [{"restart_policy": TaskRestartPolicy(condition="none")}, PLACEMENT]
+
+
+def with_template(original: ServiceSpec, changes: dict) -> ServiceSpec:
+    return replace(original, task_template=replace(original.task_template, **changes))
+
+
+@pytest.mark.parametrize("changes", MUTABLE_CHANGES)
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (spec("a", 80), spec("a")),
+        (spec("a", 80), spec("a", 81)),
+        (spec("a"), spec("a", **{"shoal.web": "shop.example.com:80"})),
+    ],
+    ids=["removed host port", "changed host port", "first route"],
+)
+def test_new_endpoint_replaces_tasks_despite_a_change_that_keeps_them(
+    before: ServiceSpec, after: ServiceSpec, changes: dict
+) -> None:
+    assert is_version_outdated(service(before, with_template(after, changes)), 1)
+
+
+def test_new_endpoint_replaces_tasks_that_an_earlier_change_has_kept() -> None:
+    moved = with_template(spec("a", 80), PLACEMENT)
+    assert not is_version_outdated(service(spec("a", 80), moved), 1)
+    assert is_version_outdated(service(spec("a", 80), moved, with_template(spec("a"), PLACEMENT)), 1)
+
+
+def test_reverted_template_does_not_reuse_a_version_with_other_host_ports() -> None:
+    assert service(spec("a", 80), spec("b"), spec("a")).spec_version.index == 3
