@@ -96,18 +96,19 @@ def uses_ingress(spec: ServiceSpec) -> bool:
     return any(port.publish_mode == "ingress" for port in ports) or bool(all_web_routes(spec))
 
 
-def _task_endpoint(spec: ServiceSpec) -> TaskEndpoint:
+def _build_task_endpoint(spec: ServiceSpec) -> TaskEndpoint:
     return TaskEndpoint(host_ports=host_mode_ports(spec), uses_ingress=uses_ingress(spec))
 
 
-def _suits_spec(endpoint: TaskEndpoint, spec: ServiceSpec) -> bool:
+def _can_serve_spec(endpoint: TaskEndpoint, spec: ServiceSpec) -> bool:
     """Return whether a task with this endpoint can serve the spec's ports and routes."""
     return endpoint.host_ports == host_mode_ports(spec) and (endpoint.uses_ingress or not uses_ingress(spec))
 
 
-def _has_other_endpoint(service: Service, version: int, spec: ServiceSpec) -> bool:
+def _has_outdated_endpoint(service: Service, version: int, spec: ServiceSpec) -> bool:
+    """Return whether the tasks of a past `version` are known to have an endpoint that cannot serve `spec`."""
     endpoint = service.past_endpoints.get(version)  # releases before 0.8.0 recorded none
-    return endpoint is not None and not _suits_spec(endpoint, spec)
+    return endpoint is not None and not _can_serve_spec(endpoint, spec)
 
 
 def route_ports(spec: ServiceSpec) -> dict[str, int]:
@@ -270,7 +271,7 @@ def is_version_outdated(service: Service, version: int) -> bool:
 
     Identical templates mean that the version was created for another reason, such as a forced update.
     """
-    if _has_other_endpoint(service, version, service.spec):
+    if _has_outdated_endpoint(service, version, service.spec):
         return True
     old, current = task_template_at_version(service, version), service.spec.task_template
     return old == current or not is_same_task_template(without_placement(old), without_placement(current))
@@ -319,7 +320,7 @@ def prune_past_task_templates(service: Service, used: set[int]) -> Service:
 
 def _record_endpoint(service: Service) -> dict[int, TaskEndpoint]:
     """Return `past_endpoints` with an entry for the current version, before the spec is replaced."""
-    return service.past_endpoints | {service.spec_version.index: _task_endpoint(service.spec)}
+    return service.past_endpoints | {service.spec_version.index: _build_task_endpoint(service.spec)}
 
 
 def force_new_version(service: Service) -> Service:
@@ -346,7 +347,7 @@ def apply_service_spec(
     same = is_same_task_template(without_mutable_fields(after), without_mutable_fields(before)) or (
         in_place and only_secrets_or_configs_differ(before, after)
     )
-    same_ports = _suits_spec(_task_endpoint(service.spec), spec)
+    same_ports = _can_serve_spec(_build_task_endpoint(service.spec), spec)
     if same and same_ports and restored_version not in service.past_templates:
         return replace(service, spec=spec)
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
@@ -355,7 +356,8 @@ def apply_service_spec(
         version = restored_version
     elif same_ports:
         identical = (index for index, old in past.items() if is_same_task_template(old, spec.task_template))
-        version = max((index for index in identical if not _has_other_endpoint(service, index, spec)), default=version)
+        reusable = (index for index in identical if not _has_outdated_endpoint(service, index, spec))
+        version = max(reusable, default=version)
     past.pop(version, None)
     service = replace(
         service,
