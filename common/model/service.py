@@ -593,7 +593,8 @@ class Service(Object, frozen=True, kw_only=True):
     `spec_version` identifies the task template, including host-mode ports. It changes when a new template requires new tasks, and
     a rollback restores the old number. Tasks reference it instead of copying the spec, and `past_templates` keeps the templates
     that tasks may still run. `past_ports` keeps their target ports, and `past_endpoints` their host-mode ports and ingress
-    attachment. Only manager/state/tasks/specs.py writes these four fields.
+    attachment. `forced_out_versions` lists those whose tasks must be replaced whatever their template. Only
+    manager/state/tasks/specs.py writes these five fields.
 
     - `respecified_at`: the object version on which the last change to `spec` was based. A client with a later version has seen
       that change.
@@ -635,6 +636,7 @@ class Service(Object, frozen=True, kw_only=True):
     past_templates: dict[int, TaskSpec] = field(default_factory=dict)
     past_ports: dict[int, TargetPorts] = field(default_factory=dict)
     past_endpoints: dict[int, TaskEndpoint] = field(default_factory=dict)
+    forced_out_versions: list[int] = []
     respecified_at: int = 0
     scaled_at: int = 0
     scaling: ScalingStatus | None = None

@@ -69,6 +69,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "past_templates",
         "past_ports",
         "past_endpoints",
+        "forced_out_versions",
         "slot_hostnames",
         "request_failures",
         "accepted_images",

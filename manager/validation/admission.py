@@ -43,7 +43,9 @@ from manager.state.tasks.slots import (
 )
 from manager.state.tasks.specs import (
     apply_service_spec,
+    apply_spec_to_new_tasks,
     force_new_version,
+    is_replaced_version,
     is_same_task_template,
     task_template_at_version,
     uses_ingress,
@@ -197,8 +199,9 @@ def admit_service_update(
     spec = _admit_spec(view, requested, service, identity, planned, origin)
     in_place = not is_job(service)
     updated = apply_service_spec(service, spec, in_place=in_place)
-    if updated.spec_version == service.spec_version and needs_new_tasks_to_verify(view, service, spec):
-        updated = apply_service_spec(force_new_version(service), spec, in_place=in_place)
+    keeps_tasks = not is_replaced_version(updated, service.spec_version.index)
+    if keeps_tasks and needs_new_tasks_to_verify(view, service, spec):
+        updated = apply_spec_to_new_tasks(service, spec)
     updated = with_policy(updated)
     updated = replace(advance_job_iteration(view, service, updated), update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary

@@ -17,6 +17,7 @@ from common.model.task import PORT_TIMEOUT_ERROR, UNHEALTHY_ERROR, ClosedPorts
 from manager.dispatcher.endpoints import build_service_endpoint
 from manager.stacks.revisions import default_rollback_revision
 from manager.state.services.task_condition import MAX_CONSECUTIVE_EXITS
+from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import task_route_ports, task_spec
 from manager.store.base import Change, PutObject
 from tests.simulation.cluster import Simulation
@@ -402,10 +403,27 @@ def test_new_task_must_open_the_published_ports_that_the_old_one_has_open(
     assert [task_route_ports(site.named(), task) for task in site.serving_tasks()] == [(), awaited]
 
 
-def test_wrong_route_port_is_tried_on_a_new_task_and_rolled_back() -> None:
+SATISFIED_CONSTRAINT = {"placement": {"constraints": ["node.platform.os==linux"]}}
+
+
+@pytest.mark.parametrize(
+    ("earlier_deploy", "deploy", "restart"),
+    [
+        ({}, {}, "always"),
+        ({}, {}, "on-failure"),
+        ({}, SATISFIED_CONSTRAINT, "always"),
+        (SATISFIED_CONSTRAINT, SATISFIED_CONSTRAINT, "always"),
+        (SATISFIED_CONSTRAINT, {}, "always"),
+    ],
+    ids=["only the port", "restart policy", "new constraint", "earlier constraint", "removed constraint"],
+)
+def test_wrong_route_port_is_tried_on_a_new_task_and_rolled_back(
+    earlier_deploy: Definition, deploy: Definition, restart: str
+) -> None:
     site = start_site(SHAPES["route"])
     (old,) = site.serving_tasks()
-    site.deploy("good", SHAPES["route"] | {"x-shoal": {"web": "shop.example.com:81"}}, 0)
+    site.deploy("good", SHAPES["route"], 10, **earlier_deploy)
+    site.deploy("good", {"x-shoal": {"web": "shop.example.com:81"}, "restart": restart}, 0, **deploy)
     site.settle()
     new = site.tasks(site.named().id)[-1]
     assert task_route_ports(site.named(), new) == (81,)
@@ -418,6 +436,10 @@ def test_wrong_route_port_is_tried_on_a_new_task_and_rolled_back() -> None:
     site.commit(PutObject(replace(new, status=status)))
     site.run(1)
     assert (site.serving_tasks(), site.named().spec.web[0].port) == ([old], 80)
+
+    site.run(30)
+    site.deploy("good", SHAPES["route"], 10, placement={"constraints": ["node.labels.disk!=slow"]})
+    assert [task.id for task in site.tasks(site.named().id) if should_task_run(task)] == [old.id]
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SHOAL_RELEASE_SEEDS", "10"))))

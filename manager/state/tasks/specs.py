@@ -1,6 +1,6 @@
 """Versions a service's task template, and looks up the spec of a task by its version.
 
-This module owns `Service.spec_version`, `past_templates`, `past_ports` and `past_endpoints`.
+This module owns `Service.spec_version`, `past_templates`, `past_ports`, `past_endpoints` and `forced_out_versions`.
 The API and the dispatcher fill in the rest of a task.
 """
 
@@ -269,9 +269,9 @@ def without_placement(spec: TaskSpec) -> TaskSpec:
 def is_version_outdated(service: Service, version: int) -> bool:
     """Return whether all tasks of the older `version` must be replaced. A change of placement alone does not require that.
 
-    Identical templates mean that the version was created for another reason, such as a forced update.
+    Identical templates mean that the version was created for another reason, which releases before 0.8.0 did not record.
     """
-    if _has_outdated_endpoint(service, version, service.spec):
+    if version in service.forced_out_versions or _has_outdated_endpoint(service, version, service.spec):
         return True
     old, current = task_template_at_version(service, version), service.spec.task_template
     return old == current or not is_same_task_template(without_placement(old), without_placement(current))
@@ -315,19 +315,58 @@ def prune_past_task_templates(service: Service, used: set[int]) -> Service:
     templates = {version: spec for version, spec in service.past_templates.items() if version in used}
     ports = {version: ports for version, ports in service.past_ports.items() if version in templates}
     endpoints = {version: endpoint for version, endpoint in service.past_endpoints.items() if version in templates}
-    return replace(service, past_templates=templates, past_ports=ports, past_endpoints=endpoints)
+    forced_out = [version for version in service.forced_out_versions if version in templates]
+    return replace(
+        service, past_templates=templates, past_ports=ports, past_endpoints=endpoints, forced_out_versions=forced_out
+    )
 
 
 def _record_endpoint(service: Service) -> dict[int, TaskEndpoint]:
-    """Return `past_endpoints` with an entry for the current version, before the spec is replaced."""
-    return service.past_endpoints | {service.spec_version.index: _build_task_endpoint(service.spec)}
+    """Return `past_endpoints` with an entry for each version that serves the current spec, before the spec is replaced."""
+    endpoint = _build_task_endpoint(service.spec)
+    kept = {version: endpoint for version in service.past_templates if not is_replaced_version(service, version)}
+    return kept | service.past_endpoints | {service.spec_version.index: endpoint}
 
 
 def force_new_version(service: Service) -> Service:
     """Return `service` with the same spec under a new version, so that all tasks are replaced."""
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
-    service = replace(service, past_ports=_record_target_ports(service), past_endpoints=_record_endpoint(service))
-    return replace(service, spec_version=Version(index=max(past) + 1), past_templates=past, canary_state=None)
+    return replace(
+        service,
+        spec_version=Version(index=max(past) + 1),
+        past_templates=past,
+        past_ports=_record_target_ports(service),
+        past_endpoints=_record_endpoint(service),
+        forced_out_versions=sorted(past),
+        canary_state=None,
+    )
+
+
+def apply_spec_to_new_tasks(service: Service, spec: ServiceSpec) -> Service:
+    """Return `service` with `spec` under a new version, so that all tasks are replaced even if they could run that spec."""
+    return _with_spec(force_new_version(service), spec)
+
+
+def _list_forced_out_versions(service: Service, version: int) -> list[int]:
+    """Return the `forced_out_versions` that apply once `version` is the current one."""
+    forced_out = service.forced_out_versions
+    if version not in forced_out:
+        return forced_out
+    is_rollback = service.fallback is not None and service.fallback.spec_version == version
+    if not is_rollback:
+        return []
+    return sorted({*service.past_templates, service.spec_version.index}.difference(forced_out))
+
+
+def _with_spec(service: Service, spec: ServiceSpec) -> Service:
+    return replace(
+        service,
+        spec=preserve_autoscaled_replicas(service.spec, spec),
+        respecified_at=service.version.index,
+        stopped=False,
+        stop_cause="",
+        scaling=service.scaling if spec.autoscale else None,
+    )
 
 
 def apply_service_spec(
@@ -340,16 +379,14 @@ def apply_service_spec(
 
     With `in_place`, a change to only secrets and configs updates the running tasks instead of replacing them.
     """
-    spec = preserve_autoscaled_replicas(service.spec, spec)
-    service = replace(service, respecified_at=service.version.index, stopped=False, stop_cause="")
-    service = service if spec.autoscale else replace(service, scaling=None)
+    updated = _with_spec(service, spec)
     before, after = service.spec.task_template, spec.task_template
     same = is_same_task_template(without_mutable_fields(after), without_mutable_fields(before)) or (
         in_place and only_secrets_or_configs_differ(before, after)
     )
     same_ports = _can_serve_spec(_build_task_endpoint(service.spec), spec)
     if same and same_ports and restored_version not in service.past_templates:
-        return replace(service, spec=spec)
+        return updated
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
     version = max(past) + 1
     if restored_version is not None and restored_version in past:
@@ -359,9 +396,12 @@ def apply_service_spec(
         reusable = (index for index in identical if not _has_outdated_endpoint(service, index, spec))
         version = max(reusable, default=version)
     past.pop(version, None)
-    service = replace(
-        service,
+    return replace(
+        updated,
+        spec_version=Version(index=version),
+        past_templates=past,
         past_ports={index: ports for index, ports in _record_target_ports(service).items() if index in past},
         past_endpoints={index: endpoint for index, endpoint in _record_endpoint(service).items() if index in past},
+        forced_out_versions=_list_forced_out_versions(service, version),
+        canary_state=None,
     )
-    return replace(service, spec=spec, spec_version=Version(index=version), past_templates=past, canary_state=None)

@@ -170,5 +170,7 @@ CORRECTIONS = {
     "static-addresses": Correction("Static addresses", wrong="stopped", right="running"),
     "hard-link": Correction("Hard links in images", wrong="0", right="1001"),
     "ignored-port": Correction("Ports and routes in other changes", wrong="published", right="closed"),
+    "untried-port": Correction("Target ports in other changes", wrong="deployed", right="failed"),
+    "skipped-restart": Correction("Restarts after a placement change", wrong="kept", right="restarted"),
     "host-dns": Correction("Changed DNS servers", "outdated", "current", scenario=change_host_dns),
 }

@@ -7,6 +7,7 @@ from common.model import ContainerSpec, EndpointSpec, PortConfig, Service, Servi
 from common.model.service import Placement, SecretReference, TaskRestartPolicy
 from manager.state.tasks.specs import (
     apply_service_spec,
+    force_new_version,
     is_version_outdated,
     prune_past_task_templates,
     task_template_at_version,
@@ -116,3 +117,27 @@ def test_new_endpoint_replaces_tasks_that_an_earlier_change_has_kept() -> None:
 
 def test_reverted_template_does_not_reuse_a_version_with_other_host_ports() -> None:
     assert service(spec("a", 80), spec("b"), spec("a")).spec_version.index == 3
+
+
+def test_new_endpoint_replaces_tasks_that_the_previous_release_has_kept() -> None:
+    moved = service(spec("a", 80), with_template(spec("a", 80), PLACEMENT))
+    without_records = replace(moved, past_endpoints={})
+    assert is_version_outdated(apply_service_spec(without_records, with_template(spec("a"), PLACEMENT)), 1)
+
+
+def test_forced_restart_replaces_tasks_that_an_earlier_change_has_kept() -> None:
+    moved = service(spec("a"), with_template(spec("a"), PLACEMENT))
+    assert is_version_outdated(force_new_version(moved), 1)
+
+
+@pytest.mark.parametrize("changes", MUTABLE_CHANGES)
+def test_forced_restart_continues_after_a_change_that_keeps_tasks(changes: dict) -> None:
+    restarted = force_new_version(service(spec("a")))
+    assert is_version_outdated(apply_service_spec(restarted, with_template(spec("a"), changes)), 1)
+
+
+def test_reverted_placement_keeps_the_tasks_of_a_forced_restart() -> None:
+    moved = apply_service_spec(force_new_version(service(spec("a"))), with_template(spec("a"), PLACEMENT))
+    reverted = apply_service_spec(prune_past_task_templates(moved, {1, 3}), spec("a"))
+    assert reverted.spec_version.index == 1
+    assert not is_version_outdated(reverted, 3)
