@@ -65,9 +65,16 @@ def _find_listening_ports(view: StoreView, service: Service) -> tuple[int, ...]:
     ):
         return ()
     task = next(tasks_in_phase(view, service, "running"), None)
-    if task is None or service.fallback or not is_rollout_settled(service):
+    if task is None or _keeps_recorded_ports(service):
         return service.listening_ports
 
     if task.status.network_use is None and not task.settled_at:
         return service.listening_ports  # only a task that has passed an update had the time to listen
     return reported_ports(task)
+
+
+def _keeps_recorded_ports(service: Service) -> bool:
+    """Return whether an update is in progress. A renamed service begins with one, and has no earlier ports to keep."""
+    if service.fallback and service.fallback.renamed:
+        return bool(service.listening_ports)
+    return service.fallback is not None or not is_rollout_settled(service)

@@ -266,6 +266,7 @@ SEQUENCES = {
         "up; edit replicas 2; edit fault web-slow; up; drain 2; edit config next; edit fault db-crash; detach; rollback; "
         "drain 1; interrupt KILL 2 rollback; recreate"
     ),
+    "second deploy during a rename": "edit web app; edit uploads shared; up; edit web web; twice 5",
     "rollback to a revision that an unchanged up has awaited": f"detach; up; {NEXT}; up; rollback",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
