@@ -257,6 +257,16 @@ def volume_that_service_does_not_use_is_kept(check: Check, node: NodeHistory) ->
     return node.list_volume_users(token.source) != node.command.named
 
 
+def volume_of_other_project_is_kept(check: Check, node: NodeHistory) -> bool:
+    """Compose removes the other project's service as an orphan, and can then delete a volume that both projects mount."""
+    command = node.command
+    if not check.shoal or command.verb != "down" or "--remove-orphans" not in command.flags:
+        return False
+    declared = set().union(*command.declarations.values())
+    users = node.docker_before.volume_users[node.tokens[check.token].source] & node.before.services
+    return any(map(command.is_undeclared, users & declared))
+
+
 def attached_volume_is_deleted(check: Check, node: NodeHistory) -> bool:
     token = node.tokens[check.token]
     return not check.shoal and token.is_anonymous and token.is_discarded
@@ -546,6 +556,12 @@ DIFFERENCES = (
         ("stored data",),
         "compose-commands.md",
         "It keeps volumes that another stack created.",
+    ),
+    Difference(
+        volume_of_other_project_is_kept,
+        ("stored data",),
+        "service-selection.md",
+        "`--remove-orphans` removes the other project's services, but never its volumes.",
     ),
     Difference(
         volume_that_service_does_not_use_is_kept,
