@@ -32,6 +32,7 @@ SETTLE_TIMEOUT = 5  # seconds for a node to finish in the background, on an idle
 ORACLE_FAILURES = {
     "Docker lost a network": "network [0-9a-f]{64} not found",  # Compose removed that of a stopped container
     "Docker lost a namespace": "No such container: [0-9a-f]{64}",  # Compose recreated only its owner
+    "Docker cannot stop a container that failed to restart": "cannot stop container: .* is not running",
     "Compose left a network half recreated": "is not connected to the network",
     "Compose is too old for the step": "unknown (flag|docker command):",
 }
