@@ -442,6 +442,15 @@ def test_wrong_route_port_is_tried_on_a_new_task_and_rolled_back(
     assert [task.id for task in site.tasks(site.named().id) if should_task_run(task)] == [old.id]
 
 
+def test_reverted_constraint_during_the_trial_of_a_port_leaves_one_task() -> None:
+    site = start_site(SHAPES["route"])
+    site.deploy("good", SHAPES["route"], 10, **SATISFIED_CONSTRAINT)
+    site.deploy("good", SHAPES["route"] | {"x-shoal": {"web": "shop.example.com:81"}}, 2, **SATISFIED_CONSTRAINT)
+    site.deploy("good", SHAPES["route"], 60)
+    assert len(site.serving_tasks()) == 1
+    assert site.outcomes()[-1] == "succeeded"
+
+
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SHOAL_RELEASE_SEEDS", "10"))))
 def test_good_version_survives_overlapping_bad_releases_and_cluster_events(seed: int) -> None:
     random = Random(seed)

@@ -352,8 +352,7 @@ def _list_forced_out_versions(service: Service, version: int) -> list[int]:
     forced_out = service.forced_out_versions
     if version not in forced_out:
         return forced_out
-    is_rollback = service.fallback is not None and service.fallback.spec_version == version
-    if not is_rollback:
+    if service.fallback is None:  # the replacement is complete, so its tasks stay
         return []
     return sorted({*service.past_templates, service.spec_version.index}.difference(forced_out))
 
