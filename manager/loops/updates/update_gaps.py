@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common.clock import pending_deadline
 from common.compose.runtime_policy import runtime_policy
-from common.model import Service, Task
+from common.model import Service, Task, TaskState
 from common.model.service import UpdateGap
 from common.model.task import MAX_HOLD_TIME
 from manager.loops.base import Requeue, TaskEvent, classify_task_change
@@ -64,8 +64,11 @@ def _find_listening_ports(view: StoreView, service: Service) -> tuple[int, ...]:
         or is_awaited_to_complete(view, service)
     ):
         return ()
+    if service.fallback and service.fallback.renamed and not service.listening_ports:
+        return _find_superseded_ports(view, service)
+
     task = next(tasks_in_phase(view, service, "running"), None)
-    if task is None or _keeps_recorded_ports(service):
+    if task is None or service.fallback or not is_rollout_settled(service):
         return service.listening_ports
 
     if task.status.network_use is None and not task.settled_at:
@@ -73,8 +76,10 @@ def _find_listening_ports(view: StoreView, service: Service) -> tuple[int, ...]:
     return reported_ports(task)
 
 
-def _keeps_recorded_ports(service: Service) -> bool:
-    """Return whether an update is in progress. A renamed service begins with one, and has no earlier ports to keep."""
-    if service.fallback and service.fallback.renamed:
-        return bool(service.listening_ports)
-    return service.fallback is not None or not is_rollout_settled(service)
+def _find_superseded_ports(view: StoreView, service: Service) -> tuple[int, ...]:
+    """Return the ports of a task that a second deploy replaces. A renamed service has recorded none during its first update."""
+    for task in view.find(Task, "service", service.id):
+        is_working = task.status.state is TaskState.RUNNING and task.status.healthy
+        if is_working and task.spec_version != service.spec_version:
+            return reported_ports(task)
+    return ()
