@@ -328,18 +328,29 @@ def _record_endpoint(service: Service) -> dict[int, TaskEndpoint]:
     return kept | service.past_endpoints | {service.spec_version.index: endpoint}
 
 
-def force_new_version(service: Service) -> Service:
-    """Return `service` with the same spec under a new version, so that all tasks are replaced."""
-    past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
+def _templates_by_version(service: Service) -> dict[int, TaskSpec]:
+    return {**service.past_templates, service.spec_version.index: service.spec.task_template}
+
+
+def _switch_version(service: Service, version: int, forced_out: list[int]) -> Service:
+    """Return `service` with `version` as the current one, and with the records of all others."""
+    past = _templates_by_version(service)
+    past.pop(version, None)
     return replace(
         service,
-        spec_version=Version(index=max(past) + 1),
+        spec_version=Version(index=version),
         past_templates=past,
-        past_ports=_record_target_ports(service),
-        past_endpoints=_record_endpoint(service),
-        forced_out_versions=sorted(past),
+        past_ports={index: ports for index, ports in _record_target_ports(service).items() if index in past},
+        past_endpoints={index: endpoint for index, endpoint in _record_endpoint(service).items() if index in past},
+        forced_out_versions=forced_out,
         canary_state=None,
     )
+
+
+def force_new_version(service: Service) -> Service:
+    """Return `service` with the same spec under a new version, so that all tasks are replaced."""
+    versions = sorted(_templates_by_version(service))
+    return _switch_version(service, max(versions) + 1, forced_out=versions)
 
 
 def apply_spec_to_new_tasks(service: Service, spec: ServiceSpec) -> Service:
@@ -354,7 +365,8 @@ def _list_forced_out_versions(service: Service, version: int) -> list[int]:
         return forced_out
     if service.fallback is None:  # the replacement is complete, so its tasks stay
         return []
-    return sorted({*service.past_templates, service.spec_version.index}.difference(forced_out))
+    # A return to a forced-out version in the middle of its replacement outdates the newer versions instead.
+    return sorted(_templates_by_version(service).keys() - forced_out)
 
 
 def _with_spec(service: Service, spec: ServiceSpec) -> Service:
@@ -378,29 +390,22 @@ def apply_service_spec(
 
     With `in_place`, a change to only secrets and configs updates the running tasks instead of replacing them.
     """
-    updated = _with_spec(service, spec)
     before, after = service.spec.task_template, spec.task_template
     same = is_same_task_template(without_mutable_fields(after), without_mutable_fields(before)) or (
         in_place and only_secrets_or_configs_differ(before, after)
     )
     same_ports = _can_serve_spec(_build_task_endpoint(service.spec), spec)
     if same and same_ports and restored_version not in service.past_templates:
-        return updated
-    past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
-    version = max(past) + 1
-    if restored_version is not None and restored_version in past:
+        return _with_spec(service, spec)
+
+    templates = _templates_by_version(service)
+    version = max(templates) + 1
+    if restored_version is not None and restored_version in templates:
         version = restored_version
     elif same_ports:
-        identical = (index for index, old in past.items() if is_same_task_template(old, spec.task_template))
+        identical = (index for index, old in templates.items() if is_same_task_template(old, spec.task_template))
         reusable = (index for index in identical if not _has_outdated_endpoint(service, index, spec))
         version = max(reusable, default=version)
-    past.pop(version, None)
-    return replace(
-        updated,
-        spec_version=Version(index=version),
-        past_templates=past,
-        past_ports={index: ports for index, ports in _record_target_ports(service).items() if index in past},
-        past_endpoints={index: endpoint for index, endpoint in _record_endpoint(service).items() if index in past},
-        forced_out_versions=_list_forced_out_versions(service, version),
-        canary_state=None,
-    )
+
+    forced_out = _list_forced_out_versions(service, version)
+    return _with_spec(_switch_version(service, version, forced_out), spec)
