@@ -280,6 +280,18 @@ def removed_service_holds_no_volume(check: Check, node: NodeHistory) -> bool:
     return node.docker_now.volume_users[volume].isdisjoint(node.before.services)
 
 
+def replaced_task_holds_volume(check: Check, node: NodeHistory) -> bool:
+    """As in Swarm, the exited container of a replaced task stays, and with it a mount that its service has dropped."""
+    if node.command.verb not in ("prune", "volume rm") or (check.docker, check.shoal) not in (
+        (204, 409),
+        (False, True),
+    ):
+        return False
+    [volume] = [node.tokens[check.token].source] if check.token else node.command.volumes
+    holders = node.now.volume_users[volume]
+    return bool(holders) and holders <= node.last_containers.keys() - node.list_volume_users(volume)
+
+
 def reset_deletes_detached_volume(check: Check, node: NodeHistory) -> bool:
     token = node.tokens[check.token]
     return not check.shoal and token.is_anonymous and is_reset_without_files(token, node)
@@ -601,6 +613,12 @@ DIFFERENCES = (
     ),
     Difference(
         removed_service_holds_no_volume, ("stored data",), "stacks.md", "volumes that the files' enabled services mount"
+    ),
+    Difference(
+        replaced_task_holds_volume,
+        ("exit code", "stored data"),
+        "volumes.md",
+        "the exited container of a replaced task still uses the volumes that it mounted",
     ),
 )
 DIFFERENCES_BY_NAME = {difference.applies.__name__: difference for difference in DIFFERENCES}

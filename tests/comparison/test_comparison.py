@@ -24,6 +24,10 @@ DEVELOPMENT_SEQUENCE = (
     "edit share web db network_mode; edit bridge db; edit restart web unless-stopped; compose up -d; write; "
     "halt web start; halt web; edit share web db volumes_from; compose up -d; halt db restart"
 )
+DROPPED_MOUNT_SEQUENCE = (
+    "servers; edit mount web /state shared; compose up -d; write; edit unmount web /state; compose up -d; "
+    "volume rm shared"
+)
 SWARM_SEED = 4
 SWARM_LENGTH = 14
 
@@ -37,7 +41,7 @@ def test_accepted_difference_is_in_the_manual(name: str) -> None:
 def test_sequences_match_compose_on_docker() -> None:
     sequences = [generate_steps(seed, LENGTH) for seed in SEEDS] + [*map(split_steps, DATA_LOSSES)]
     sequences += [split_steps(f"servers; {steps}") for steps in SELECTION_ERRORS | SECOND_PROJECT_ERRORS]
-    sequences.append(split_steps(DEVELOPMENT_SEQUENCE))
+    sequences += map(split_steps, (DEVELOPMENT_SEQUENCE, DROPPED_MOUNT_SEQUENCE))
     with start_targets(PLUGINS / "docker-compose") as targets, ThreadPoolExecutor(len(sequences)) as pool:
         outcomes = list(pool.map(partial(run_steps, targets), sequences))
 
