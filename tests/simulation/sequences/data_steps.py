@@ -54,7 +54,22 @@ class DataSteps:
         self._deploy(moved_from="")
 
     def do_reuse_path(self) -> None:
-        self._deploy(reused_path=self._file.reused_path or self._former_path)
+        path = self._file.reused_path or self._former_path
+        if self._is_reuse_ambiguous(path):
+            result = self._shoal("up", "--wait", "--remove-orphans", file=self._file._replace(reused_path=path))
+            require(result.code and "would start without" in result.output, "ambiguous-move-is-refused", result.output)
+            self._check_files()
+            self._deploy()
+        self._deploy(reused_path=path)
+
+    def _is_reuse_ambiguous(self, path: str) -> bool:
+        """Return whether a rollback has moved the volume back to `path`, and the file no longer declares its next move.
+
+        A revision from before the first move records no path for the volume, so a rollback to it moves nothing.
+        """
+        if self._deployed is None or self._file.moved_from or self._file.reused_path:
+            return False
+        return self._deployed.db_path == path and path != DataProject().db_path
 
     def do_new_path(self, prefix: str, mode: str) -> None:
         """Mount a directory that is "unused" or "written", or an unused one in a release that is "broken"."""

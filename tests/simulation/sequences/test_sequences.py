@@ -26,6 +26,8 @@ SEQUENCES = {
     "rollbacks after new paths": "new-path src broken; data-rollback 0; new-path uploads written",
     "renamed and reused path": "rename-path; drop-move; reuse-path; data-rollback 0",
     "reused path after a rollback": "rename-path; data-rollback 0; reuse-path",
+    "reused path after a rollback between moves": "rename-path; rename-path; data-rollback 1; reuse-path",
+    "ambiguous reuse of a path": "rename-path; rename-path; drop-move; data-rollback 1; reuse-path",
     "restored image volume": "data-up; set-storage cache none; data-rollback 0",
     "second stack, and down with a dropped volume": "second-stack; data-down plain",
     "services outside the selection": "second-project down -v; finished-job orphan start; unselected-removal down",
