@@ -91,7 +91,8 @@ def parse_command(project: Project, arguments: Sequence[str]) -> Command:
     rendered = project.render()
     documents = tuple(rendered[file] for file in options["-f"] or (*files, OVERRIDE_FILE) if file in rendered)
     for key, service in definitions:
-        sources = frozenset(identify_file(file) for file in files if key in contents[file])
+        declaring_files = [file for file in files if key in contents[file]]
+        sources = frozenset(map(identify_file, (files[0], *declaring_files)))
         has_password = any(each.has_password for other, each in definitions if other == key)
         command.deploys[f"{name}_{key}"] = Deploy(sources, documents, rendered.get(".env", ""), has_password)
         if key in selected:

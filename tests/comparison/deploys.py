@@ -9,7 +9,7 @@ from tests.comparison.project import DEFAULT_NAMES, MAIN_FILE
 class Deploy:
     """The last deploy of one service."""
 
-    files: frozenset[str]  # those that declared it, see `identify_file`
+    files: frozenset[str]  # the command's first file and those that declared it, see `identify_file`
     documents: tuple[str, ...] = ()  # the content of all compose files that the command read
     env_file: str = ""
     has_password: bool = False

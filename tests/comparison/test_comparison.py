@@ -28,6 +28,7 @@ DROPPED_MOUNT_SEQUENCE = (
     "servers; edit mount web /state shared; compose up -d; write; edit unmount web /state; compose up -d; "
     "volume rm shared"
 )
+OVERRIDE_SERVICE_SEQUENCE = "servers; edit drop web; compose -f compose.yaml -f compose.test.yaml up -d; compose up -d"
 SWARM_SEED = 4
 SWARM_LENGTH = 14
 
@@ -41,7 +42,7 @@ def test_accepted_difference_is_in_the_manual(name: str) -> None:
 def test_sequences_match_compose_on_docker() -> None:
     sequences = [generate_steps(seed, LENGTH) for seed in SEEDS] + [*map(split_steps, DATA_LOSSES)]
     sequences += [split_steps(f"servers; {steps}") for steps in SELECTION_ERRORS | SECOND_PROJECT_ERRORS]
-    sequences += map(split_steps, (DEVELOPMENT_SEQUENCE, DROPPED_MOUNT_SEQUENCE))
+    sequences += map(split_steps, (DEVELOPMENT_SEQUENCE, DROPPED_MOUNT_SEQUENCE, OVERRIDE_SERVICE_SEQUENCE))
     with start_targets(PLUGINS / "docker-compose") as targets, ThreadPoolExecutor(len(sequences)) as pool:
         outcomes = list(pool.map(partial(run_steps, targets), sequences))
 
