@@ -65,7 +65,7 @@ BUGS = {
         "the restored volume lacks",
     ),
     Invariant.STATUS_TRUE: InjectedBug(
-        {"manager/findings/nodes.py": "node_findings = lambda *_, **__: ()"},
+        {"manager/findings/finder.py": "order_findings = lambda _: []"},
         2,
         "full_disk replica",
         "has failed, but got",
