@@ -451,6 +451,31 @@ def test_reverted_constraint_during_the_trial_of_a_port_leaves_one_task() -> Non
     assert site.outcomes()[-1] == "succeeded"
 
 
+def test_reverted_constraint_does_not_end_the_trial_of_a_port() -> None:
+    wrong_port = SHAPES["route"] | {"x-shoal": {"web": "shop.example.com:81"}}
+    site = start_site(SHAPES["route"])
+    (old,) = site.serving_tasks()
+    site.deploy("good", SHAPES["route"], 10, **SATISFIED_CONSTRAINT)
+    site.deploy("good", wrong_port, 0, **SATISFIED_CONSTRAINT)
+    site.settle()
+    site.deploy("good", wrong_port, 0)
+    site.settle()
+
+    assert site.update_state() == "updating"
+    assert task_route_ports(site.named(), old) == (80,)
+
+
+def test_removal_of_an_unsatisfiable_constraint_keeps_the_task_of_a_new_port() -> None:
+    site = start_site(SHAPES["route-volume"])
+    new_port = SHAPES["route-volume"] | {"x-shoal": {"web": "shop.example.com:81"}}
+    site.deploy("good", new_port, 20, **SATISFIED_CONSTRAINT)
+    (task,) = site.serving_tasks()
+
+    site.deploy("good", new_port, 5, placement={"constraints": ["node.labels.disk==ssd"]})
+    site.deploy("good", new_port, 30)
+    assert [each.id for each in site.serving_tasks()] == [task.id]
+
+
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SHOAL_RELEASE_SEEDS", "10"))))
 def test_good_version_survives_overlapping_bad_releases_and_cluster_events(seed: int) -> None:
     random = Random(seed)

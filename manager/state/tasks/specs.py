@@ -358,6 +358,13 @@ def apply_spec_to_new_tasks(service: Service, spec: ServiceSpec) -> Service:
     return _with_spec(force_new_version(service), spec)
 
 
+def _can_reuse_version(service: Service, version: int, spec: ServiceSpec) -> bool:
+    """Return whether `spec` may return to a version with its template. A forced replacement can only be undone while it runs."""
+    if version in service.forced_out_versions and version not in retained_versions(service):
+        return False
+    return not _has_outdated_endpoint(service, version, spec)
+
+
 def _list_forced_out_versions(service: Service, version: int) -> list[int]:
     """Return the `forced_out_versions` that apply once `version` is the current one."""
     forced_out = service.forced_out_versions
@@ -404,7 +411,7 @@ def apply_service_spec(
         version = restored_version
     elif same_ports:
         identical = (index for index, old in templates.items() if is_same_task_template(old, spec.task_template))
-        reusable = (index for index in identical if not _has_outdated_endpoint(service, index, spec))
+        reusable = (index for index in identical if _can_reuse_version(service, index, spec))
         version = max(reusable, default=version)
 
     forced_out = _list_forced_out_versions(service, version)

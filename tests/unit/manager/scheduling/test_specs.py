@@ -139,5 +139,5 @@ def test_forced_restart_continues_after_a_change_that_keeps_tasks(changes: dict)
 def test_reverted_placement_keeps_the_tasks_of_a_forced_restart() -> None:
     moved = apply_service_spec(force_new_version(service(spec("a"))), with_template(spec("a"), PLACEMENT))
     reverted = apply_service_spec(prune_past_task_templates(moved, {1, 3}), spec("a"))
-    assert reverted.spec_version.index == 1
+    assert is_version_outdated(reverted, 1)
     assert not is_version_outdated(reverted, 3)
