@@ -135,6 +135,8 @@ def generate_data_steps(seed: int, length: int) -> list[str]:
     """Return steps of data_steps.py, whose anonymous volumes cannot follow a drain."""
     random = Random(seed)
     steps = ["data-up"]
+    if seed % 5 == 0:  # chance alone would almost never lead to an ambiguous reuse
+        steps += ["rename-path", "rename-path", "drop-move", "data-rollback 1", "reuse-path"]
     while len(steps) < length:
         storage = random.choice(("volume", "volume", "plain", "none"))
         mode = random.choice(("unused", "unused", "written", "broken"))

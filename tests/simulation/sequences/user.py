@@ -460,9 +460,10 @@ class StackUser:
         result = self._interruptible("volume", "restore", volume, "--from", BACKUP_TARGET, "--in-place")
         if self._interruption:
             self._target.wait(5)  # the request may be under way
-        if self._target.get(path) == earlier:
-            met_move = re.search("is moving|is now on node", result.output)
-            require(self._interruption or met_move, "restore-is-accepted", result.output)
+        is_accepted = self._target.get(path) != earlier
+        met_move = re.search("is moving|is now on node", result.output)
+        require(is_accepted or self._interruption or met_move, "restore-is-accepted", result.output)
+        if not is_accepted:
             return
         self.checks.eventually(lambda: self._target.get(path)["State"] == "restored", "restore-finishes", RECOVERY_TIME)
         self.checks.rows[volume] = dict.fromkeys(self._backups[volume], self._target.now())
