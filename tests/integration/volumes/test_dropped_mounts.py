@@ -31,6 +31,13 @@ def request_deletion(services: Services, volume: str) -> None:
     assert result.returncode == 0, result.stderr
 
 
+def wait_for_earlier_deletions(services: Services) -> None:
+    """A node attempts all requests together, so it has attempted the earlier ones by the end of a new one."""
+    services.daemon.docker("volume", "create", "later")
+    request_deletion(services, "later")
+    until(lambda: "later" not in list_volumes(services), "the later request is complete")
+
+
 def list_volumes(services: Services) -> list[str]:
     return services.daemon.docker("volume", "ls", "--quiet").split()
 
@@ -43,6 +50,7 @@ def test_volume_is_deleted_once_the_replaced_container_is_removed(services: Serv
     assert container in refusal.stderr
 
     request_deletion(services, "deleted")
+    wait_for_earlier_deletions(services)
     assert "deleted" in list_volumes(services)
 
     assert services.daemon.shoal("rm", container).returncode == 0
@@ -55,12 +63,10 @@ def test_mounting_the_volume_again_cancels_its_deletion(services: Services) -> N
     request_deletion(services, "kept")
 
     services.update("web", "--mount-add", "src=kept,dst=/state")
-    wait_for_replacement(services, task)
-    services.remove("web")
+    replacement = wait_for_replacement(services, task)
+    assert services.exec(replacement, "ls", "/state") == "old\n"
 
-    # A node handles all requests together, so it would have deleted the unused volume by the end of this one.
-    services.daemon.docker("volume", "create", "later")
-    request_deletion(services, "later")
-    until(lambda: "later" not in list_volumes(services), "the later request is complete")
+    services.remove("web")
+    wait_for_earlier_deletions(services)
     assert "kept" in list_volumes(services)
     services.daemon.docker("volume", "rm", "kept")
