@@ -61,6 +61,10 @@ class StackChecks:
     def revisions(self) -> list[dict]:
         return (self._target.get(f"{CLUSTER}/stacks/{self._stack}") or {}).get("Revisions", [])
 
+    def enabled_services(self) -> list[str]:
+        summary = self._target.get(f"{CLUSTER}/stacks/{self._stack}?summary=1") or {}
+        return summary.get("EnabledServices") or []
+
     def status(self) -> dict:
         return self._target.get(f"{CLUSTER}/status?stack={self._stack}") or {"Services": [], "Problems": []}
 

@@ -40,6 +40,7 @@ class CommandScope:
         roles: dict[str, str],
         file_users: set[str],
         restarted_with_db: set[str],
+        skipped_jobs: set[str],
     ) -> None:
         self._stack = stack
         self._line = " ".join(arguments)
@@ -57,6 +58,7 @@ class CommandScope:
             "Dependents": {role for role, needed in _DEPENDENCIES.items() if needed & named},
             "Dependents with `restart: true`": restarted_with_db if "db" in named else set(),
             "Sharing its files": file_users if named & file_users else set(),
+            "Skipped jobs": skipped_jobs,
             "Using the volume": {"db", "worker"},
         }
         matching = (rows for command, rows in read_scopes().items() if f"{self._line} ".startswith(f"{command} "))

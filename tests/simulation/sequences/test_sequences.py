@@ -27,6 +27,7 @@ SEQUENCES = {
     "renamed and reused path": "rename-path; drop-move; reuse-path; data-rollback 0",
     "reused path after a rollback": "rename-path; data-rollback 0; reuse-path",
     "reused path after a rollback between moves": "rename-path; rename-path; data-rollback 1; reuse-path",
+    "new value for a job that a partial deploy left": "up; edit migrate none; partial web no-deps; variable apply 1",
     "ambiguous reuse of a path": "rename-path; rename-path; drop-move; data-rollback 1; reuse-path",
     "restored image volume": "data-up; set-storage cache none; data-rollback 0",
     "second stack, and down with a dropped volume": "second-stack; data-down plain",

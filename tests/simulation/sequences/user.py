@@ -65,7 +65,13 @@ class StackUser:
             for role, service in self.deployed().items()
             if any(dependency.get("Restart") for dependency in service["Spec"].get("DependsOn") or ())
         }
-        return CommandScope(self._stack, arguments, roles, file_users, restarted_with_db)
+        skipped_jobs = self._list_skipped_jobs() if "--apply" in arguments else set()
+        return CommandScope(self._stack, arguments, roles, file_users, restarted_with_db, skipped_jobs)
+
+    def _list_skipped_jobs(self) -> set[str]:
+        """Return the role of the migration if a partial deploy has left it behind."""
+        key = self.deployed_names().get("migrate")
+        return set() if key is None or key in self.checks.enabled_services() else {"migrate"}
 
     def _expect_deploy(self) -> None:
         """Give up the site only if a broken file leaves no version to return to, or has turned rollbacks off."""
