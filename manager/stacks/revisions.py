@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from common.compose.dependency_graph import DependencyGraph
 from common.compose.images import build_input_keys
 from common.compose.service_names import cluster_service_name
+from common.compose.used_resources import find_used_resources
 from common.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
 from common.model.stack import (
@@ -178,8 +179,8 @@ def default_rollback_revision(stack: Stack) -> int:
     A revision that was replaced before it finished is chosen only if there is no other, and never if it still awaited a migration.
     Once a revision has succeeded, the stack has a working version to lose, so the target must have worked too.
     """
-    current = _without_metadata(stack.current_revision)
-    earlier = [revision for revision in reversed(stack.revisions[:-1]) if _without_metadata(revision) != current]
+    current = stack.current_revision
+    earlier = [revision for revision in reversed(stack.revisions[:-1]) if not _runs_the_same(revision, current)]
     usable = [revision for revision in earlier if revision.status != FAILED and not _awaited_migration(revision)]
     if any(revision.status == SUCCEEDED for revision in stack.revisions):
         usable = [revision for revision in usable if not _was_never_ready(revision)]
@@ -190,6 +191,30 @@ def default_rollback_revision(stack: Stack) -> int:
     if len(stack.revisions) > 1:
         missing += " that succeeded and differs from the current one: choose one with --to"
     raise _revision_not_found(stack, missing)
+
+
+def _runs_the_same(first: Revision, second: Revision) -> bool:
+    """If services have different versions of a secret or config, ignore which of those the project declares."""
+    disputed = {(file.section, file.key) for file in (*first.service_files, *second.service_files)}
+    return _with_files_by_service(first, disputed) == _with_files_by_service(second, disputed)
+
+
+def _with_files_by_service(revision: Revision, disputed: set[tuple[str, str]]) -> Revision:
+    """Return the revision without metadata, and with each use of a disputed file listed instead of the project's version."""
+    revision = _without_metadata(revision)
+    project = {section: dict(entries) for section, entries in revision.project.items()}
+    contents = dict(revision.contents)
+    files = {FileUse(file.service, file.section, file.key): file for file in revision.service_files}
+
+    for section, key in disputed:
+        definition = project.setdefault(section, {}).pop(key, None) or {}
+        content = contents.pop(f"{section}.{key}", "")
+        for name, service in project.get("services", {}).items():
+            if key in find_used_resources([service], section):
+                declared = ServiceFile(service=name, section=section, key=key, definition=definition, content=content)
+                files.setdefault(FileUse(name, section, key), declared)
+
+    return replace(revision, project=project, contents=contents, service_files=[files[use] for use in sorted(files)])
 
 
 def _was_never_ready(revision: Revision) -> bool:

@@ -28,6 +28,9 @@ SEQUENCES = {
     "reused path after a rollback": "rename-path; data-rollback 0; reuse-path",
     "reused path after a rollback between moves": "rename-path; rename-path; data-rollback 1; reuse-path",
     "new value for a job that a partial deploy left": "up; edit migrate none; partial web no-deps; variable apply 1",
+    "rollback from a revision that restored two versions of a secret": (
+        "edit replicas 3; up; edit secret next; partial web no-deps; interrupt INT 8 rollback; rollback; rollback"
+    ),
     "ambiguous reuse of a path": "rename-path; rename-path; drop-move; data-rollback 1; reuse-path",
     "restored image volume": "data-up; set-storage cache none; data-rollback 0",
     "second stack, and down with a dropped volume": "second-stack; data-down plain",
