@@ -10,10 +10,19 @@ from playwright.async_api import async_playwright
 from common.model import WebRoute
 from tests.dashboard.browser import CHROMIUM_FLAGS
 from tests.harness.failing_task import CLOSED, HOST, TASK_ADDRESS, FailingTask, logged_errors, route_to_task
+from tests.harness.machine import run
+from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, proxy_testbed
 
 
+def has_link_local_address() -> bool:
+    return bool(run("ip", "-6", "addr", "show", "dev", "eth0", "scope", "link", "-tentative"))
+
+
 async def submit_form(*extra_flags: str) -> int:
+    # Chromium aborts its requests if an address appears, as this one does after duplicate address detection.
+    await eventually(has_link_local_address, "the host has its link-local address")
+
     flags = [*CHROMIUM_FLAGS, "--no-proxy-server", f"--host-resolver-rules=MAP * {LOOPBACK_ADDRESS}", *extra_flags]
     async with (
         async_playwright() as playwright,
