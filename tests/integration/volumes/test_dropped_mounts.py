@@ -16,10 +16,8 @@ def write_and_drop_mount(services: Services, volume: str) -> str:
 
 
 def wait_for_replacement(services: Services, replaced: dict) -> dict:
-    def find_replacement() -> dict | None:
-        return next((task for task in services.running("web") if task["ID"] != replaced["ID"]), None)
-
-    return until(find_replacement, "a replacement task is running")
+    [replacement] = services.until_running("web", 1, lambda task: task["ID"] != replaced["ID"])
+    return replacement
 
 
 def request_deletion(services: Services, volume: str) -> None:
