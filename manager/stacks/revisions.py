@@ -180,7 +180,7 @@ def default_rollback_revision(stack: Stack) -> int:
     Once a revision has succeeded, the stack has a working version to lose, so the target must have worked too.
     """
     current = stack.current_revision
-    earlier = [revision for revision in reversed(stack.revisions[:-1]) if not _runs_the_same(revision, current)]
+    earlier = [revision for revision in reversed(stack.revisions[:-1]) if not _is_equivalent(revision, current)]
     usable = [revision for revision in earlier if revision.status != FAILED and not _awaited_migration(revision)]
     if any(revision.status == SUCCEEDED for revision in stack.revisions):
         usable = [revision for revision in usable if not _was_never_ready(revision)]
@@ -193,8 +193,11 @@ def default_rollback_revision(stack: Stack) -> int:
     raise _revision_not_found(stack, missing)
 
 
-def _runs_the_same(first: Revision, second: Revision) -> bool:
-    """If services have different versions of a secret or config, ignore which of those the project declares."""
+def _is_equivalent(first: Revision, second: Revision) -> bool:
+    """Return whether both revisions give every service the same settings, image, secrets and configs.
+
+    If services have different versions of a secret or config, it does not matter which of those the project declares.
+    """
     disputed = {(file.section, file.key) for file in (*first.service_files, *second.service_files)}
     return _with_files_by_service(first, disputed) == _with_files_by_service(second, disputed)
 
