@@ -28,7 +28,9 @@ DROPPED_MOUNT_SEQUENCE = (
     "servers; edit mount web /state shared; compose up -d; write; edit unmount web /state; compose up -d; "
     "volume rm shared"
 )
-OVERRIDE_SERVICE_SEQUENCE = "servers; edit drop web; compose -f compose.yaml -f compose.test.yaml up -d; compose up -d"
+OVERRIDE_SERVICE_SEQUENCE = (
+    "servers; edit drop web; compose -f compose.yaml -f compose.test.yaml up -d; write; compose up -d"
+)
 SWARM_SEED = 4
 SWARM_LENGTH = 14
 
