@@ -16,6 +16,7 @@ from common.host.process_activity import read_transferred_bytes, read_written_by
 MIN_TRANSFERRED_BYTES = 64 * 1024  # between two checks
 _TIMES = re.compile(rb'"seconds_(elapsed|remaining)":\d+,?|^\[[\d:]+\]')
 _PACK_FILE_PREFIX = "restic-temp-pack-"
+_UNLINKED_SUFFIX = " (deleted)"  # /proc appends it once restic has unlinked a new pack, which is still the same pack
 
 
 class ResticProgress:
@@ -65,7 +66,7 @@ def _measure_open_packs(pid: int) -> dict[str, int]:
     with suppress(OSError):  # the process has exited
         for descriptor in Path(f"/proc/{pid}/fd").iterdir():
             with suppress(FileNotFoundError):
-                name = os.path.basename(os.readlink(descriptor))
+                name = os.path.basename(os.readlink(descriptor)).removesuffix(_UNLINKED_SUFFIX)
                 if name.startswith(_PACK_FILE_PREFIX):
                     sizes[name] = descriptor.stat().st_size
     return sizes

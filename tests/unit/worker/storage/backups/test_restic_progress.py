@@ -1,5 +1,8 @@
 """Tests which of restic's signs count as progress."""
 
+import os
+from pathlib import Path
+
 import pytest
 
 from worker.storage.backups import restic_progress
@@ -30,3 +33,22 @@ def test_progress(lines: list[bytes], transferred: int, expected: bool, monkeypa
     for line in lines[1:]:
         progress.observe_line(line)
     assert progress.has_advanced() is expected
+
+
+def test_pack_counts_as_sent_once_it_is_closed_and_not_when_it_is_unlinked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    size = 1000
+    monkeypatch.setattr(restic_progress, "read_written_bytes", lambda pid: 3 * size)
+    progress = ResticProgress(os.getpid())
+    first = tmp_path / "restic-temp-pack-1"
+    second = tmp_path / "restic-temp-pack-2"
+    first.write_bytes(bytes(size))
+    second.write_bytes(bytes(size))
+
+    with second.open("rb"):
+        with first.open("rb"):
+            assert progress.measure_sent_share() == 0
+            first.unlink()
+            assert progress.measure_sent_share() == 0
+        assert progress.measure_sent_share() == 0.5
