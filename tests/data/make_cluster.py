@@ -140,6 +140,31 @@ services:
     deploy: {placement: {constraints: [node.role == manager]}}
 """
 
+VAULT_LOGIN = "guest:open-sesame"
+VAULT_USER = "guest:$2y$04$yjanPaP6dmpXOrIU5A.zve0RYdik2i/SUXXbWeirkXAe30KOv8mgG"
+# Specs and revisions store these keys and labels under the names that they have here.
+VAULT_COMPOSE = """
+services:
+  labeled:
+    image: base
+    restart: always
+    environment: {REVISION: "%(revision)d", TITLE: "${TITLE}"}
+    volumes: ["labeled:/data"]
+    deploy:
+      labels: {shoal.web: "labeled.localhost:80", shoal.web.users: "%(user)s"}
+      placement: {constraints: [node.role == manager]}
+  keyed:
+    image: base
+    restart: always
+    environment: {REVISION: "%(revision)d", TITLE: "${TITLE}"}
+    volumes: ["keyed:/data"]
+    deploy: {placement: {constraints: [node.role == manager]}}
+    x-shoal: {one_by_one: true, web: [{address: "keyed.localhost:80", users: ["%(user)s"]}]}
+volumes:
+  labeled: {labels: {shoal.copies: "1", shoal.after: never}}
+  keyed: {x-shoal: {copies: 1, after: never}}
+"""
+
 IMPORTED_COMPOSE = """
 services:
   web: {image: "imported:1", restart: always, ports: ["8095:80"], volumes: ["data:/data"]}
@@ -437,6 +462,11 @@ class FixtureWriter:
         self.deploy_stack("forum", FORUM_COMPOSE, revision)
         self.wait_for("the name resolves", lambda: self.shoal("exec forum_proxy /file_server lookup") is not None)
 
+    def deploy_stored_spellings(self) -> None:
+        self.shoal("env set -p vault TITLE=first")
+        for revision in (1, 2):
+            self.deploy_stack("vault", VAULT_COMPOSE, revision, user=VAULT_USER.replace("$", "$$"))
+
     def import_compose_project(self) -> None:
         def shell(script: str) -> str:
             path = f"PATH={REPO}/.venv/peer:{REPO}/.venv/bin:{PLUGINS}:/usr/local/bin:/usr/sbin:/usr/bin"
@@ -603,6 +633,7 @@ def main(commit: str) -> None:
         writer.create_replicated_volume()
         writer.deploy_project_paths()
         writer.deploy_backend(revision=2)
+        writer.deploy_stored_spellings()
         writer.follow_repository()
         writer.create_credentials()
         writer.wait_for_certificates()

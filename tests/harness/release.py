@@ -27,7 +27,7 @@ from examples.lab.host import REPO, Host
 from examples.lab.layout import Blueprint, Folder
 from tests.harness.lab import ClusterLab
 
-PREVIOUS_RELEASE = "7591a162"  # 0.7.0
+PREVIOUS_RELEASE = "ead2a403"  # 0.8.0
 _PACKAGES = ("shoal", "manager", "worker", "common", "cli")
 _SOURCE_LINK = "etc/shoal-source"  # in a host: the installed source tree
 _START_LOG = "etc/shoal-starts"  # in a host: one JSON line for each interpreter that started

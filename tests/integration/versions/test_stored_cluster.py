@@ -43,7 +43,7 @@ pytestmark = pytest.mark.slow
 DEVELOPMENT_BUILDS = ("de89a830", "796f150c")  # of 0.2.0, without project volumes and stored pins
 # Up to 0.6.0, a cached build step could be outdated, so the current code does not reuse it.
 OUTDATED_CACHE_RELEASES = (*DEVELOPMENT_BUILDS, "457761a4", "bd34eae9", "4744f510", "e7cec61f", "8e72853b")
-RELEASES = (*OUTDATED_CACHE_RELEASES, "7591a162")
+RELEASES = (*OUTDATED_CACHE_RELEASES, "7591a162", "ead2a403")
 RECORD_KINDS = {
     *("Cluster", "Node", "Service", "Task", "Network", "Volume", "Secret", "Config"),
     *("Stack", "User", "Receiver", "WebCertificate", "VolumeHome", "BackupTarget", "RegistryAccount"),
