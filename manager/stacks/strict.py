@@ -5,12 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from common.errors import Conflict
-from common.model.feature_gates import STRICT_STACKS
 from manager.stacks.variables.variable_scope import find_variables_record
 from manager.stacks.variables.variables import create_variables_record, find_stack_variables
 from manager.state.previews.previews import find_group_of_stack, find_preview_group
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 
 def is_stack_strict(view: StoreView, name: str) -> bool:
@@ -20,20 +18,14 @@ def is_stack_strict(view: StoreView, name: str) -> bool:
 
 def set_stack_strict(view: StoreView, name: str, *, is_strict: bool) -> list[Change]:
     """Return the changes after which the stack, which need not be deployed, has this setting. Raises Conflict."""
-    if is_strict:
-        _check_can_be_strict(view, name)
+    if is_strict and _is_preview_or_group(view, name):
+        raise Conflict(f"{name} cannot be strict, because previews and their groups do not support that")
     if is_strict == is_stack_strict(view, name):
         return []
 
     record = find_stack_variables(view, name) or create_variables_record(view, name)
     record = replace(record, is_strict=is_strict)
     return [DeleteObject(record) if record.is_empty else PutObject(record)]
-
-
-def _check_can_be_strict(view: StoreView, name: str) -> None:
-    if _is_preview_or_group(view, name):
-        raise Conflict(f"{name} cannot be strict, because previews and their groups do not support that")
-    check_managers_support(view, STRICT_STACKS, "strict stacks")
 
 
 def _is_preview_or_group(view: StoreView, name: str) -> bool:

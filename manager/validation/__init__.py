@@ -2,6 +2,5 @@
 
 manager/validation/admission.py is the pipeline for service specs. Some of its checks need only the spec
 (manager/validation/service.py), and others compare it with the cluster state (manager/validation/references.py).
-manager/validation/confinement.py authorizes the changes of deploy users, and manager/validation/version_skew.py blocks features that
-a manager on an older release would not understand.
+manager/validation/confinement.py authorizes the changes of deploy users.
 """

@@ -9,11 +9,9 @@ from itertools import chain
 from typing import NamedTuple
 
 from common.errors import Conflict, InvalidArgument
-from common.model import Cluster, Node, Service, ServiceSpec, Task
-from common.model.feature_gates import DASHBOARD_DOMAIN
+from common.model import Cluster, Service, ServiceSpec, Task
 from common.notation.web import normalize_hostname
 from common.web.service_routes import explicit_web_routes, is_private_hostname, route_hostnames
-from manager.state.lookup import node_name, summarize_names
 from manager.state.services.dependencies import is_update_in_progress
 from manager.state.services.stable_version import is_unproven
 from manager.state.web.dashboard_domain import list_dashboard_hostnames, list_protected_ports, list_proxy_ports
@@ -60,12 +58,7 @@ def _parse_network(text: str) -> str:
 
 
 def check_domain_available(view: StoreView, hostname: str) -> None:
-    """Raise Conflict if a node or a service could receive the requests for this hostname."""
-    if older := sorted(node_name(node) for node in view.all(Node) if _may_be_older(node)):
-        raise Conflict(
-            f"the dashboard's domain needs all nodes upgraded, but {summarize_names(older)} did not report this "
-            "release: run `shoal cluster upgrade`, or remove lost nodes with `shoal node rm`"
-        )
+    """Raise Conflict if a service could receive the requests for this hostname."""
     for conflict in chain(
         find_service_conflicts(view, hostname), _find_task_conflicts(view), _find_rollback_conflicts(view)
     ):
@@ -73,11 +66,6 @@ def check_domain_available(view: StoreView, hostname: str) -> None:
             f"cannot serve the dashboard at {hostname}, because {conflict.text}: {conflict.remedy}",
             ("service", conflict.service.id),
         )
-
-
-def _may_be_older(node: Node) -> bool:
-    """A node that has joined has a hostname, but no features until its first report."""
-    return bool(node.description.hostname) and DASHBOARD_DOMAIN not in node.description.features
 
 
 def find_service_conflicts(view: StoreView, hostname: str) -> Iterator[ServiceConflict]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from common.errors import Conflict, InvalidArgument
 from common.model import Node, Service
-from common.model.feature_gates import HEALTH_URL
 from common.specs.route_checks import MAX_PORT
 from manager.scheduling.allocator.services import DYNAMIC_PORTS
 from manager.state.lookup import node_name
@@ -18,9 +17,6 @@ def check_health_port(view: StoreView, port: int) -> None:
         raise InvalidArgument(f"invalid health port {port}: use 1 to {MAX_PORT}, or 0 to disable it")
     if owner := _find_owner(view, port):
         raise Conflict(f"port {port} is already in use by {owner}: choose another health port")
-    for node in view.all(Node):
-        if node.description.engine.engine_version and HEALTH_URL not in node.description.features:
-            raise Conflict(f"node {node_name(node)} runs an older release that has no health URL: upgrade it first")
 
 
 def _find_owner(view: StoreView, port: int) -> str:

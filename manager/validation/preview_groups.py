@@ -36,7 +36,6 @@ from manager.state.references import find_references
 from manager.state.scoped_view import StackOwnership
 from manager.store.base import StoreView
 from manager.validation.service import MIN_CPUS, MIN_MEMORY
-from manager.validation.version_skew import check_nodes_support_previews
 
 MAX_GROUP_NAME_LENGTH = 30  # a service's name, which starts with it, has at most 63 characters
 MAX_LIST_LENGTH = 100
@@ -47,7 +46,6 @@ def admit_preview_group(view: StoreView, spec: PreviewGroupSpec, current: Previe
     """Return the form of `spec` to store in `current`, or in a new group. Raises ShoalError if it is rejected."""
     if current is None:
         _check_name(spec.name)
-        check_nodes_support_previews(view)
         _check_names_available(view, spec.name)
     old = current.spec if current else PreviewGroupSpec(name=spec.name)
 

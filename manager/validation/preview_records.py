@@ -40,7 +40,6 @@ from manager.state.removal.preview_objects import describe_removal_blockers
 from manager.state.scoped_view import StackOwnership
 from manager.store.base import Change, PutObject, StoredObject, StoreView
 from manager.store.indices import object_name
-from manager.validation.version_skew import check_nodes_support_previews
 
 MAX_NUMBER_LENGTH = 20  # digits
 
@@ -140,7 +139,6 @@ def _check_can_create(view: StoreView, group: PreviewGroup, stack: str) -> None:
     number = stack.rpartition("-")[2]
     if len(number) > MAX_NUMBER_LENGTH:
         raise InvalidArgument(f"invalid preview number: use at most {MAX_NUMBER_LENGTH} digits")
-    check_nodes_support_previews(view)
 
     previews = view.find(Preview, "group", group.spec.name)
     names = sorted(preview.spec.name for preview in previews if not preview.pending_delete)

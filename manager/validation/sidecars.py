@@ -9,7 +9,6 @@ from common.compose.runtime_policy import runtime_policy
 from common.compose.sidecars import list_group_owner_names, list_owner_names
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import Node, Service, ServiceSpec
-from common.model.feature_gates import SIDECARS
 from common.specs.graph import shortest_path
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.previews.previews import find_group_of_stack
@@ -24,7 +23,6 @@ from manager.state.tasks.slots import desired_replicas, service_mode_name
 from manager.store.base import StoreView
 from manager.validation.confinement_policy import ConfinementPolicy
 from manager.validation.shared_middlewares import stack_of
-from manager.validation.version_skew import check_managers_support
 
 _MAX_CYCLE_SEARCH = 1000  # services
 
@@ -44,8 +42,6 @@ def check_sidecar_group(
 
 def _check_sharer(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
     names = list_group_owner_names(spec)
-    if not list_group_owner_names(old):
-        check_managers_support(view, SIDECARS, "network_mode, ipc or pid with service:NAME")
     if desired_replicas(spec.mode) is None:
         raise InvalidArgument(
             f"service {spec.name} cannot be global: it shares a namespace with {names[0]}, which runs on one node"

@@ -11,7 +11,6 @@ from common.api import http
 from common.errors import Conflict, NotFound
 from common.masking import mask_credentials
 from common.model import BackupTarget, Cluster, Node, Target, VolumePlacement
-from common.model.feature_gates import REPOSITORY_REPORTS, RESTORE_RESERVE
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
     BACKUP_SITE_PATH,
@@ -44,7 +43,6 @@ from manager.state.volumes.volume_lineage import choose_volume_data
 from manager.state.volumes.volume_losses import mark_losses_restored
 from manager.state.volumes.volumes import describe_nodes, find_volume_placement, is_node_ready
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support, find_outdated_manager
 
 MAX_BACKUP_TARGETS = 50
 
@@ -90,8 +88,6 @@ class BackupTargetsApi(Endpoints):
             resolved = target if is_unchanged else resolve_backup_target_nodes(view, target)
             updated = seal_backup_target(self._context.vault, resolved, current.id)
             check_repository_change(view, current, updated.spec)
-            if updated.spec.node_ids != current.spec.node_ids:
-                check_managers_support(view, REPOSITORY_REPORTS, "changing the nodes of a backup target")
             changes = [PutObject(replace(current, spec=updated.spec, sealed=updated.sealed))]
             cluster = next(iter(view.all(Cluster)), None)
             if cluster and (plan := cluster.backup_plan):
@@ -142,7 +138,7 @@ class BackupTargetsApi(Endpoints):
                 target_name=target_name,
                 holders=self._locate_holders(view, placement, target_name) if placement else [],
                 lineage=placement.lineage if placement else "",
-                supports_use_reserve=bool(body.restored) and not find_outdated_manager(view, RESTORE_RESERVE),
+                supports_use_reserve=True,  # nodes of 0.8.0 require it
             )
         )
 

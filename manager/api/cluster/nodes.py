@@ -22,7 +22,7 @@ from manager.auth.ca import removal
 from manager.dispatcher.store_access import require_store_access
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.backups.backup_repositories import describe_unique_backups, find_targets_lost_with_node
-from manager.state.lookup import node_name, require_object
+from manager.state.lookup import require_object
 from manager.state.removal.node_data import (
     describe_data_lost_with_managers,
     describe_data_lost_with_node,
@@ -30,7 +30,6 @@ from manager.state.removal.node_data import (
 )
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.names import check_labels
-from manager.validation.version_skew import check_new_manager_features
 
 DEMOTE_SELF_PATH = "/shoal/v1/members/farewell"
 REMOVE_LOST_MANAGERS_PATH = "/shoal/v1/members/forced"  # outside the paths exposed to clients
@@ -76,8 +75,6 @@ class NodesApi(Endpoints):
                 raise VersionConflict("update out of sequence", ("node", node.id))
             if node.spec.role == "manager" and spec.role == "worker":
                 check_demotion(view, node)
-            if node.spec.role == "worker" and spec.role == "manager" and node.description.engine.engine_version:
-                check_new_manager_features(view, f"node {node_name(node)}", node.description.features)
             return [PutObject(replace(node, spec=spec, respecified_at=node.version.index))], None
 
         return await self._commit_and_respond(build, 200)

@@ -14,7 +14,6 @@ from aiohttp import web
 from common.api import http
 from common.compose.sidecars import list_group_owner_names
 from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
-from common.model.feature_gates import OFFERED_PROMISES
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
 from manager.scheduling.scheduler.filters import (
@@ -132,13 +131,10 @@ def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[D
 def _survives_reboot(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether the primary needs a promise from the node, and gets it before a clean shutdown."""
     manager = find_sole_manager(view)
-    primary = view.get(Node, placement.primary)
     node_ids = {*placement_node_ids(placement)}
     if manager is None or manager.id != node.id or node.id not in node_ids:
         return False
-    if primary is None or OFFERED_PROMISES not in primary.description.features:
-        return False
-    return all(is_node_ready(view, id) for id in node_ids)
+    return bool(placement.primary) and all(is_node_ready(view, id) for id in node_ids)
 
 
 def _is_reachable(node: Node) -> bool:

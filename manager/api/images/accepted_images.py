@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from common.errors import Forbidden, InvalidArgument
 from common.model import Service, Task, TaskSpec
-from common.model.feature_gates import ACCEPTED_IMAGES
 from common.protocol.registry_api import AcceptedDigest, PutAcceptedImage, TaskImageRequest
 from common.specs.project_mounts import mounted_images
 from common.text.image_reference import ImageReference, parse_reference
@@ -22,7 +21,6 @@ from manager.state.images.image_waits import find_tasks_awaiting_node
 from manager.state.images.standby import find_standby_services, standby_group
 from manager.state.tasks.specs import task_spec
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 
 def find_accepted_digest(view: StoreView, request: TaskImageRequest) -> AcceptedDigest:
@@ -53,7 +51,6 @@ def put_accepted_image(view: StoreView, request: PutAcceptedImage) -> tuple[Sequ
 
 def _authorize_request(view: StoreView, request: TaskImageRequest) -> tuple[Service, ImageReference]:
     """Return the service and the image. Raises Forbidden unless the node's task or standby task uses that image."""
-    check_managers_support(view, ACCEPTED_IMAGES, "records of registry access")
     reference = parse_reference(request.image).with_default_tag()
     task = view.get(Task, request.task_id)
     if task is not None and task.node_id == request.node_id and not task.status.state.terminal:

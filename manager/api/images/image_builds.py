@@ -14,7 +14,6 @@ from common.auth.caller import DEPLOY
 from common.compose.names import is_stack_repository
 from common.errors import Forbidden, InvalidArgument, NotFound
 from common.model import RegistryManifest, RegistryTag
-from common.model.feature_gates import BUILD_RECORDS
 from common.model.registry import (
     MAX_BASE_NAME_LENGTH,
     MAX_BASES_PER_BUILD,
@@ -34,7 +33,6 @@ from manager.stacks.services.base_images import with_build_bases
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import check_stack_access
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/stacks/{name}/images"
 
@@ -50,7 +48,6 @@ class ImageBuildsApi(Endpoints):
         image = parse_reference(request.query.get("image", ""))
         await self._context.store.barrier()
         view = self._context.view
-        check_managers_support(view, BUILD_RECORDS, "build records")
 
         stored = view.find(RegistryManifest, "repository", image.path)
         manifests = [each for each in stored if not is_manifest_lost(view, each)]
@@ -84,7 +81,6 @@ class ImageBuildsApi(Endpoints):
             )
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            check_managers_support(view, BUILD_RECORDS, "build records")
             manifest = _get_manifest(view, image)
             builds = [*manifest.builds, replace(body, tag=image.tag, at=view.now, stack=stack)]
             return [PutObject(replace(manifest, builds=builds[-MAX_BUILDS_PER_IMAGE:]))], None

@@ -15,7 +15,6 @@ from common.api.filters import QueryFilters
 from common.errors import InvalidArgument, VersionConflict
 from common.ids import random_object_id
 from common.model import EndpointSpec, Node, Service, ServiceSpec, Task, TaskState
-from common.model.feature_gates import DEPLOY_PROGRESS
 from common.text.random_names import random_name
 from manager.api import serializers
 from manager.api.base import Endpoints
@@ -45,7 +44,6 @@ from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.autoscale import check_manual_scaling
 from manager.validation.inactive_settings import describe_inactive_settings
 from manager.validation.spec_warnings import spec_warnings
-from manager.validation.version_skew import find_outdated_manager
 
 FILTERS = ("id", "label", "mode", "name", *reference_filters.FILTERS)
 MAX_INLINE_SERVICES = 200  # longer lists are built in another thread
@@ -67,8 +65,6 @@ class ServicesApi(Endpoints):
         ids, status = reference_filters.matching_service_ids(view, filters), http.query_bool(request, "status")
         matches = [s for s in view.all(Service) if _matches_filters(s, filters) and (ids is None or s.id in ids)]
         revision = http.query_int(request, "revision")
-        if revision and find_outdated_manager(view, DEPLOY_PROGRESS):
-            revision = None
         if len(matches) <= MAX_INLINE_SERVICES:
             return http.json_response(_list_json(view, matches, status=status, revision=revision))
         return http.json_response(

@@ -11,7 +11,6 @@ from common.api import http
 from common.ids import random_object_id
 from common.model import Service
 from common.model.base import EngineSpec
-from common.model.feature_gates import OPERATIONS
 from common.model.service import STOPPED_AS_CANCELED
 from common.one_off import ONE_OFF_LABEL
 from common.responses.services import ServicesStartedJson
@@ -25,7 +24,6 @@ from manager.state.services.rerun_decision import RerunRequest, RunState, descri
 from manager.state.services.rerun_facts import decide_reruns, read_run_state, service_key
 from manager.state.services.stop_order import mark_stopped_in_order
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/services/{id}"
 SERVICES_PATH = "/shoal/v1/cluster/services"
@@ -63,7 +61,6 @@ class ServiceStartStopApi(Endpoints):
         body = await http.read_json(request, StopServicesRequest)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            check_managers_support(view, OPERATIONS, "ordered stops")
             services = _require_services(view, body.services)
             if body.is_named:
                 services = [_mark_canceled(view, service) for service in services]

@@ -13,7 +13,6 @@ from common.auth import caller
 from common.container_output import omit_container_output
 from common.errors import Forbidden, InvalidArgument, NotFound
 from common.model import Stack
-from common.model.feature_gates import BUILD_CANCELS, STACK_BUILDS, STRICT_STACKS
 from common.model.stack import StackBuild
 from common.reasons import ErrorCode
 from common.responses.builds import BuildJson, BuildListJson, BuildLogJson, SyncRequestedJson
@@ -29,7 +28,6 @@ from manager.stacks.revisions import find_stack
 from manager.state.access.commit_inputs import approve_variables
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import check_stack_access
-from manager.validation.version_skew import check_managers_support
 
 MAX_USER_LENGTH = 200  # characters
 
@@ -60,7 +58,6 @@ class StackBuildsApi(Endpoints):
             raise Forbidden(f"only an admin can approve the changes to stack {name}", ("stack", name))
 
         def build(view: StoreView) -> tuple[Sequence[Change], SyncRequestedJson]:
-            check_managers_support(view, STACK_BUILDS, "`stack sync`")
             stack = require_followed_stack(view, name)
             return _request_poll(view, stack, force=force, approve=approve, yes=yes)
 
@@ -97,7 +94,6 @@ class StackBuildsApi(Endpoints):
         user = revision_author(request.query.get("by", "")) or caller.current_caller().name
 
         def build(view: StoreView) -> tuple[Sequence[Change], BuildJson]:
-            check_managers_support(view, BUILD_CANCELS, "canceling builds")
             stack = require_followed_stack(view, name)
             requested = _require_build(stack, request.match_info["id"])
             stack = cancel_build_for_user(stack, requested, user[:MAX_USER_LENGTH], view.now)
@@ -158,8 +154,7 @@ def _request_poll(
 
 
 def _confirm_blocked_commit(view: StoreView, stack: Stack) -> tuple[Stack, str]:
-    """Return the changed stack and the commit, or "" if none is blocked. Raises Conflict."""
-    check_managers_support(view, STRICT_STACKS, "`stack sync --yes`")
+    """Return the changed stack and the commit, or "" if none is blocked."""
     commit = find_blocked_commit(stack)
     if not commit:
         return stack, ""

@@ -16,7 +16,6 @@ from common.errors import InvalidArgument
 from common.ids import random_object_id
 from common.model import Service
 from common.model.base import EngineSpec
-from common.model.feature_gates import OPERATIONS
 from common.service_selection import describe_other_project, describe_unselected
 from common.volume_retention import VolumeScope
 from manager.api.base import Endpoints
@@ -47,7 +46,6 @@ from manager.stacks.volumes.volume_removal import request_anonymous_volume_remov
 from manager.state.volumes.removed_services import find_removed_services
 from manager.store.base import Change, StoreView
 from manager.validation import confinement
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/stacks/{name}"
 
@@ -114,7 +112,6 @@ class StackRemovalApi(Endpoints):
             raise InvalidArgument("no services to remove: list them in Services, or omit it to remove the stack")
 
         def build(view: StoreView) -> PlannedRemoval:
-            check_managers_support(view, OPERATIONS, "ordered removal")
             return self._plan(view, stack, body, partial(remove_in_order, timeout=body.timeout))
 
         return http.json_response(await self._context.transact(build))

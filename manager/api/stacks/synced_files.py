@@ -13,8 +13,7 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.errors import Conflict
-from common.model import Node, Service, Task
-from common.model.feature_gates import SYNC_JOURNALS
+from common.model import Service, Task
 from common.responses.services import SyncRecordedJson
 from manager.api.base import Endpoints
 from manager.state.lookup import require_object
@@ -37,9 +36,7 @@ class SyncedFilesApi(Endpoints):
                 raise Conflict(f"service {service.spec.name} has no task {task_id!r}: it may have been replaced")
 
             version = task.spec_version.index
-            node = view.get(Node, task.node_id)
-            restores_mounts = node is not None and SYNC_JOURNALS in node.description.features
-            response: SyncRecordedJson = {"Version": version, "RestoresMounts": restores_mounts}
+            response: SyncRecordedJson = {"Version": version, "RestoresMounts": True}  # clients of 0.8.0 read it
             if version in service.synced_versions:
                 return (), response
 

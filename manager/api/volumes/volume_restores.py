@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from common.api import http
 from common.errors import Conflict, NotFound
 from common.ids import random_object_id
-from common.model.feature_gates import OPERATIONS
 from common.model.volume_restore import STOPPING, VolumeRestore
 from common.protocol.backup_api import BEGIN_RESTORE_PATH, BeginRestoreRequest
 from common.responses.backups import RestoreIdJson, RestoreJson
@@ -21,7 +20,6 @@ from manager.stacks.volumes.volume_restore import begin_restore, find_restore_bl
 from manager.state.lookup import summarize_names
 from manager.state.volumes.volume_restores import active_restores, find_restore
 from manager.store.base import Change, StoreView
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/restores/{id}"  # or a volume's name, for its latest restore
 
@@ -47,7 +45,6 @@ class VolumeRestoresApi(Endpoints):
         )
 
         def build(view: StoreView) -> tuple[Sequence[Change], str]:
-            check_managers_support(view, OPERATIONS, "in-place restores")
             for other in active_restores(view):
                 if (other.volume, other.node_id, other.snapshot) == (body.volume, body.node_id, body.snapshot):
                     return [], other.id

@@ -10,12 +10,10 @@ from msgspec.structs import replace
 from common.api import http
 from common.errors import Conflict
 from common.model import Service
-from common.model.feature_gates import MAINTENANCE
 from common.web.service_routes import explicit_web_routes
 from manager.api.base import Endpoints
 from manager.state.lookup import require_object
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/services/{id}/maintenance"
 
@@ -32,7 +30,6 @@ class MaintenanceApi(Endpoints):
             if service.maintenance == enabled:
                 return (), None
             if enabled:
-                check_managers_support(view, MAINTENANCE, "maintenance mode")
                 _check_has_route(service)
             return (PutObject(replace(service, maintenance=enabled)),), None
 

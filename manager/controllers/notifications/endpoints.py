@@ -16,7 +16,6 @@ from common.errors import Conflict, InvalidArgument, errors_of_field
 from common.ids import random_object_id
 from common.model import SECOND, Receiver, ReceiverSpec
 from common.model.base import Spec
-from common.model.feature_gates import DEPLOY_ANNOUNCEMENTS, HEARTBEAT_RECEIVERS
 from common.model.receiver import DEPLOYED_TOPIC, HEARTBEAT
 from common.responses.notifications import AlertJson, ReceiverJson, ReceiverTestJson
 from manager.api.base import Endpoints
@@ -28,7 +27,6 @@ from manager.controllers.notifications.notifier import notification_origin, unse
 from manager.findings.finding import TOPICS
 from manager.state.lookup import require_object
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/receivers"
 MAX_RECEIVERS = 50
@@ -88,12 +86,6 @@ class AlertReceiversApi(Endpoints):
                 raise Conflict(text, ("receiver", spec.name), field="Name")
             if view.count(Receiver) >= MAX_RECEIVERS:
                 raise Conflict(f"the limit of {MAX_RECEIVERS} receivers has been reached: remove one first")
-            if DEPLOYED_TOPIC in spec.topics:
-                with errors_of_field("Topics"):
-                    check_managers_support(view, DEPLOY_ANNOUNCEMENTS, f"the topic {DEPLOYED_TOPIC}")
-            if spec.form == HEARTBEAT:
-                with errors_of_field("Form"):
-                    check_managers_support(view, HEARTBEAT_RECEIVERS, "heartbeat receivers")
             return [PutObject(skip_past_deploys(view, receiver))], None
 
         await self._context.transact(build)

@@ -15,7 +15,6 @@ from common.compose.service_names import cluster_service_name
 from common.compose.variables import PROJECT_TEMPLATE
 from common.errors import Unavailable
 from common.model import Service, StackVariables
-from common.model.feature_gates import STACK_VARIABLES
 from common.one_off import ONE_OFF_LABEL
 from common.volume_retention import VolumeScope, deletes_attached_volumes
 from manager.stacks.checkouts.deployed_sources import describe_sources
@@ -27,7 +26,6 @@ from manager.stacks.variables.variables import create_variables_record
 from manager.state.vault import Vault
 from manager.state.volumes.data_images import has_service_data
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import find_outdated_manager
 
 SourcesByObject = dict[str, dict[str, Any]]  # see describe_sources()
 
@@ -119,8 +117,8 @@ def _keeps_data(stack: str, owner: str, scope: VolumeScope | None) -> bool:
 
 
 def can_create_record(view: StoreView, name: str) -> bool:
-    """Neither an older manager nor a name that differs only in case is allowed to fail the removal."""
-    return not find_outdated_manager(view, STACK_VARIABLES) and not view.find(StackVariables, "name", name)
+    """A name that differs only in case must not fail the removal."""
+    return not view.find(StackVariables, "name", name)
 
 
 def _find_sources_to_keep(view: StoreView, name: str, vault: Vault) -> SourcesByObject:

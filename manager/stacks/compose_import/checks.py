@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from common.errors import InvalidArgument
 from common.model import Node, ServiceSpec
 from common.model.compose_import import ComposeContainer, FoundComposeProject
-from common.model.feature_gates import IMPORT_FENCES
 from common.specs.bind_mounts import can_hold_data, read_only_host_paths
 from common.text.image_reference import parse_reference
 from manager.scheduling.scheduler.filters import node_satisfies_placement
@@ -20,8 +19,6 @@ def find_obstacles(prepared: PreparedDeployment, project: FoundComposeProject, n
     yield from project.obstacles
     if not project.containers and not project.obstacles:
         yield "only its containers record its images and directories: run `docker compose create` on the node"
-    if IMPORT_FENCES not in node.description.features:
-        yield "the node runs an earlier release: run `shoal cluster upgrade` first"
     if node.spec.availability != "active":
         yield f"the node accepts no tasks: run `shoal node update --availability active {node_name(node)}`"
 

@@ -19,7 +19,6 @@ from common.model.compose_import import (
     ComposeImport,
     FoundComposeProject,
 )
-from common.model.feature_gates import IMPORT_FENCES
 from common.projectfiles.deployed import DeployedPaths
 from common.specs.project_mounts import mounted_images
 from manager.stacks.compose_import.checks import find_obstacles, has_data, has_same_image_name
@@ -41,7 +40,6 @@ from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import PutObject, StoreView
 from manager.validation.normalization import uses_traefik_labels
 from manager.validation.operations import check_not_being_imported
-from manager.validation.version_skew import check_managers_support
 
 
 def check_nothing_left_behind(view: StoreView, prepared: PreparedDeployment) -> None:
@@ -83,8 +81,6 @@ def describe_possible_projects(view: StoreView, prepared: PreparedDeployment) ->
         return
     for project in prepared.deployment.compose_projects:
         node = view.get(Node, project.node_id)
-        if node and project.is_unreachable and IMPORT_FENCES not in node.description.features:
-            yield f"cannot check node {node_name(node)}, which runs an earlier release, for a Docker Compose project"
         if node and _has_returned_to_compose(view, prepared.name, project):
             yield (
                 f"WARNING: project {prepared.name} has returned to {_locate(view, project)} since its import, so the "
@@ -190,7 +186,6 @@ def _select_project(view: StoreView, prepared: PreparedDeployment) -> FoundCompo
     deployment = prepared.deployment
     if caller.current_caller().role != caller.ADMIN:
         raise Forbidden("importing a Docker Compose project requires the admin role")
-    check_managers_support(view, IMPORT_FENCES, "fencing an imported Compose project")
     check_not_being_imported(view, name)
     if prepared.translated.errors:
         raise DeployRejected(prepared.translated.errors)

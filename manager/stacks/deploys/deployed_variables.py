@@ -8,7 +8,6 @@ from collections.abc import Iterable, Iterator
 from common.compose.variables import StoredVariables, digest_value, project_variables, split_variable_key, variable_key
 from common.errors import Conflict
 from common.model import Deployment
-from common.model.feature_gates import EMPTY_ENV_FILES, ENV_FILES, VARIABLE_REFERENCES
 from common.model.stack import VariableTemplate
 from manager.stacks.checkouts.deployed_sources import describe_sources
 from manager.stacks.checkouts.former_sources import find_former_sources
@@ -21,7 +20,6 @@ from manager.stacks.variables.variables import read_stored_variables, read_varia
 from manager.state.previews.previews import find_group_of_stack, find_preview, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import StoreView
-from manager.validation.version_skew import find_outdated_manager
 
 
 def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> StoredVariables:
@@ -41,14 +39,14 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
     preview = find_preview(view, name)
     return StoredVariables(
         variables.values,
-        inherited=None if find_outdated_manager(view, ENV_FILES) else inherited,
+        inherited=inherited,
         local_digests=_digest_local_values(name, templates.values()),
         deployed={key: describe_sources(template) for key, template in templates.items()},
         former=find_former_sources(view, name, vault),
         unset_at_removal=record.unset_at_removal if record else (),
         shared_with=[*scope.withheld] if scope.is_shared else None,
-        references=None if find_outdated_manager(view, VARIABLE_REFERENCES) else references,
-        empty_files=None if find_outdated_manager(view, EMPTY_ENV_FILES) else variables.empty_files,
+        references=references,
+        empty_files=variables.empty_files,
         revision_id=identify_revision(stack),
         preview_group=group.spec.name if group else "",
         is_preview_group=find_preview_group(view, name) is not None,

@@ -8,14 +8,12 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from common.model import Revision, Service, ServiceSpec, Stack
-from common.model.feature_gates import DEPLOY_PROGRESS
 from common.model.stack import REACHED_STATES, STABLE
 from common.revision_notes import ROLLBACK_NOTE_PREFIX
 from manager.state.progress_lookup import is_migration, is_skipped_migration
 from manager.state.services.dependencies import resolve_dependency
 from manager.state.tasks.slots import without_dependency_wait
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import find_outdated_manager
 
 
 def describe_undone_rollback(stack: Stack, target: int) -> list[str]:
@@ -64,11 +62,10 @@ def release_restored_services(planned: StoreView, changes: Collection[Change]) -
     """Let each restored service start immediately, unless the rollback also restarts one of its dependencies."""
     services = [change.object for change in changes if isinstance(change, PutObject)]
     restored = {service.id: service for service in services if isinstance(service, Service) and not service.stopped}
-    would_await_migrations = find_outdated_manager(planned, DEPLOY_PROGRESS)
 
     released: dict[str, Change] = {}
     for service in restored.values():
         dependencies = filter(None, (resolve_dependency(planned, service, each) for each in service.spec.depends_on))
-        if would_await_migrations or not any(dependency.id in restored for dependency in dependencies):
+        if not any(dependency.id in restored for dependency in dependencies):
             released[service.id] = PutObject(without_dependency_wait(service))
     return [released.get(change.object.id, change) for change in changes]

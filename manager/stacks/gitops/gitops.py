@@ -23,7 +23,6 @@ from common.model import (
     StackVariables,
     User,
 )
-from common.model.feature_gates import STACK_BUILDS
 from common.model.stack import BUILDING, DEPLOYED, FAILED
 from common.protocol.gitops_api import DeployCommitRequest, PollRepositoryRequest
 from common.revision_notes import COMMIT_NOTE_PREFIX
@@ -41,7 +40,6 @@ from manager.state.images import pull_credentials
 from manager.state.previews.previews import find_group_of_stack, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 _INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
 
@@ -84,7 +82,7 @@ def enable_gitops_sync(
 
     stack = cancel_build(stack, "the repository settings changed", view.now)
     stack = replace(stack, sync_requests=stack.sync_requests + 1)
-    stack = replace(stack, sealed_login=seal_login(view, stack, source.url, login, vault))
+    stack = replace(stack, sealed_login=seal_login(stack, source.url, login, vault))
     if stack.follow is None:
         stack = replace(stack, is_new_follow=True)
     sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
@@ -101,8 +99,6 @@ def check_can_follow(view: StoreView, name: str, source: GitOpsSource) -> None:
         _check_not_preview(view, name)
     if source.secret:
         git_repository_secret(view, source)
-    if source.user or source.timeout != GitOpsSource().timeout:
-        check_managers_support(view, STACK_BUILDS, "--user and --timeout for followed stacks")
     if source.user:
         with errors_of_field("User"):
             _require_deploy_user(view, name, source)

@@ -10,17 +10,13 @@ from collections.abc import Iterable
 
 from common.fs.gitsource import normalize_git_url
 from common.model import Stack
-from common.model.feature_gates import GIT_LOGINS
 from manager.state.vault import Vault
-from manager.store.base import StoreView
-from manager.validation.version_skew import check_managers_support
 
 
-def seal_login(view: StoreView, stack: Stack, url: str, login: str, vault: Vault) -> bytes:
-    """Return the stack's `sealed_login` once it follows `url`. `login` is that of the request. Raises Conflict."""
+def seal_login(stack: Stack, url: str, login: str, vault: Vault) -> bytes:
+    """Return the stack's `sealed_login` once it follows `url`. `login` is that of the request."""
     if not login:
         return stack.sealed_login if _is_login_for(stack, url) else b""
-    check_managers_support(view, GIT_LOGINS, "a user name in a Git URL")
     return vault.seal(stack.id, login.encode())
 
 

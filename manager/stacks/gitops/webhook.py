@@ -12,13 +12,11 @@ from msgspec.structs import replace
 
 from common.errors import Conflict, NotFound
 from common.model import Stack
-from common.model.feature_gates import STACK_WEBHOOKS
 from common.web.dashboard import WEBHOOK_PATH_PREFIX
 from manager.stacks.revisions import find_stack
 from manager.state.vault import Vault
 from manager.state.web.dashboard_domain import get_dashboard_domain
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 SECRET_SIZE = 32  # bytes
 
@@ -30,7 +28,6 @@ def generate_webhook_secret() -> str:
 def check_can_create_webhook(view: StoreView, stack: Stack) -> None:
     """Raise Conflict if the stack has a webhook, or the cluster cannot serve one."""
     name = stack.spec.name
-    check_managers_support(view, STACK_WEBHOOKS, "webhooks")
     if stack.webhook_secret:
         raise Conflict(
             f"stack {name} already has a webhook: to replace its secret, run `shoal stack webhook rotate {name}`"

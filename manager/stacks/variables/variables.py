@@ -20,7 +20,6 @@ from common.compose.variables import (
     check_variable,
     digest_value,
     find_variable_keys,
-    is_project_key,
     is_variable_name,
     plain_key,
     project_variables,
@@ -32,7 +31,6 @@ from common.compose.variables import (
 from common.errors import Conflict, InvalidArgument, NotFound, Unavailable, errors_of_field
 from common.ids import random_object_id
 from common.model import StackSpec, StackVariables
-from common.model.feature_gates import ENV_FILES, STACK_VARIABLES
 from common.model.variables import ExpressionHistory, StoredVariable, VariableScope, VariablesUpdate
 from common.previews import PREVIEW_HOST_VARIABLE, preview_hostname
 from common.text.suggest import did_you_mean
@@ -43,7 +41,6 @@ from manager.stacks.variables.variable_set import VariableSet, expand_values
 from manager.state.previews.previews import find_group_of_stack, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support, find_outdated_manager
 
 
 def find_stack_variables(view: StoreView, stack: str) -> StackVariables | None:
@@ -213,7 +210,7 @@ def with_restorable_values(
 
 def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vault: Vault, author: str) -> list[Change]:
     """Return the changes after which the stack has exactly these variables. Raises InvalidArgument, Conflict."""
-    variables = _adapt_to_managers(view, variables.without_inherited())
+    variables = variables.without_inherited()
     stored = _read_own_set(view, stack, vault)
     if variables == stored:
         return []
@@ -256,18 +253,7 @@ def _follows_namesake(key: str, name: str, stored: VariableSet) -> bool:
     )
 
 
-def _adapt_to_managers(view: StoreView, variables: VariableSet) -> VariableSet:
-    """Leave out what an older manager would drop. Raises Conflict if it would mix the variables of env files."""
-    values = variables.values
-    if not all(map(is_project_key, values)):
-        check_managers_support(view, ENV_FILES, "importing the env files of services")
-    elif find_outdated_manager(view, ENV_FILES):
-        values = project_variables(values)
-    return variables._replace(values=values)
-
-
 def create_variables_record(view: StoreView, stack: str) -> StackVariables:
-    check_managers_support(view, STACK_VARIABLES, "stored variables")
     find_stack(view, stack)  # rejects a name that differs from a stack's only in case
     return StackVariables(id=random_object_id(), spec=StackSpec(name=stack), scope=VariableScope())
 

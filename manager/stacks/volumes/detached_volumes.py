@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from common.compose.service_names import compose_service_key
 from common.model import ContainerSpec, Node, Service, SlotPin, Task
-from common.model.feature_gates import FORMER_SERVICES
 from common.model.slot_pin import AnonymousVolume
 from common.volume_inheritance import can_inherit
 from manager.stacks.plans.plan import format_service_note
@@ -107,9 +106,7 @@ def describe_detached_data(detachments: Iterable[Detachment]) -> Iterator[str]:
 
 def _describe(volume: AttachedVolume, cause: Cause) -> str:
     export = f"run `shoal run --rm -v {volume.name}:/data busybox tar -cC /data . >data.tar` on that node"
-    if FORMER_SERVICES not in volume.node.description.features:
-        advice = f"That node's older release may delete it or not reattach it. To save it, {export}"
-    elif cause is Cause.RENEWED:
+    if cause is Cause.RENEWED:
         advice = f"To get it back, {export}"
     elif cause is Cause.START_FIRST:
         advice = f"Use stop-first to keep such data. To get it back before later updates delete it, {export}"

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterable, Iterator
 
 from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task, Volume
-from common.model.feature_gates import FORMER_SERVICES
 from common.model.slot_pin import AnonymousVolume
 from common.project_paths import display_path, project_volume_name
 from common.volume_inheritance import can_inherit
@@ -126,7 +125,5 @@ def _find_attached_mounts(view: StoreView, service: Service) -> set[tuple[str, i
 
 
 def _is_deleted(node: Node, volume: AnonymousVolume, service: Service, mounts: set[tuple[str, int, str]]) -> bool:
-    if FORMER_SERVICES not in node.description.features:
-        return False  # its release ignores a request for attached volumes
     is_mounted = (node.id, volume.slot, volume.path) in mounts
     return is_mounted and can_inherit(service, volume.service_id, volume.spec_version)
