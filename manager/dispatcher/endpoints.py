@@ -130,12 +130,6 @@ def _find_held_vip_ports(view: StoreView, service: Service) -> tuple[int, ...]:
     return tuple(port for port in find_held_ports(view, service) if port != UNIX_SOCKET_PORT)
 
 
-def without_port_holds(endpoint: ServiceEndpoint) -> ServiceEndpoint:
-    """Return the endpoint for version 0.4.0, which holds the whole VIP. A task that has started may need its own name."""
-    has_started = any(backend.started for backend in endpoint.backends)
-    return replace(endpoint, held_vip_ports=(), awaits_replacement=not has_started)
-
-
 def endpoints_affected_by_hold(view: StoreView, service: Service) -> Iterable[str]:
     """Yield the IDs of the endpoints that hold requests while the service is replaced."""
     if not service.listening_ports:

@@ -7,13 +7,12 @@ the number of dirty objects, not to the node's tasks.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
 
 from common.compose.names import CONFINED_LABEL
-from common.compose.runtime_policy import labels_for_older_worker
 from common.model import (
     EPOCH,
     BackupTarget,
@@ -31,28 +30,8 @@ from common.model import (
     VolumePlacement,
     WebCertificate,
 )
-from common.model.feature_gates import (
-    BACKEND_PORTS,
-    CONNECTION_DRAINS,
-    ENDPOINT_DEPENDENCIES,
-    FILE_GENERATIONS,
-    FORMER_SERVICES,
-    HOST_ITEM_REPORTS,
-    HOST_PATH_REPORTS,
-    IMAGE_COPIES,
-    PEER_LIVENESS,
-    PORT_CLAIMS,
-    PORT_HOLDS,
-    PREVIEWS,
-    RETAINED_DATA,
-    SLOT_HOSTNAMES,
-    STACK_ALIASES,
-    STANDBY_IMAGES,
-    SUPPORTED_FEATURES,
-)
 from common.one_off import ONE_OFF_LABEL
-from common.protocol.wire import Assignments, BlobAssignment, Peer, ServiceEndpoint, assignments_digest
-from common.specs.host_items import IMAGE_KEY_PREFIX
+from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.dispatcher.subscriptions import SubscriptionIndex
@@ -98,8 +77,7 @@ ObjectRef = tuple[str, str]  # (kind, id)
 class NodeAssignments:
     """Holds one node's assignments.
 
-    `on_dirty` is called when an object becomes dirty, and `on_close` with a reason when the session must end. `features`
-    are those that the node advertises.
+    `on_dirty` is called when an object becomes dirty, and `on_close` with a reason when the session must end.
     """
 
     def __init__(
@@ -108,7 +86,6 @@ class NodeAssignments:
         subscriptions: SubscriptionIndex,
         on_dirty: Callable[[], None],
         on_close: Callable[[str], None],
-        features: Collection[str] = SUPPORTED_FEATURES,
         *,
         serves_automatic_routes: bool = True,
     ) -> None:
@@ -117,22 +94,6 @@ class NodeAssignments:
         self.close = on_close
         self._subscriptions = subscriptions
         self._on_dirty = on_dirty
-        self._supports_backend_ports = BACKEND_PORTS in features
-        self._supports_port_holds = PORT_HOLDS in features
-        self._supports_connection_drains = CONNECTION_DRAINS in features
-        self._supports_endpoint_dependencies = ENDPOINT_DEPENDENCIES in features
-        self._supports_file_generations = FILE_GENERATIONS in features
-        self._supports_peer_liveness = PEER_LIVENESS in features
-        self._supports_retained_data = RETAINED_DATA in features
-        self._supports_slot_hostnames = SLOT_HOSTNAMES in features
-        self._supports_former_services = FORMER_SERVICES in features
-        self._supports_image_copies = IMAGE_COPIES in features
-        self._supports_standby = STANDBY_IMAGES in features
-        self._supports_host_paths = HOST_PATH_REPORTS in features
-        self._supports_host_items = HOST_ITEM_REPORTS in features
-        self._supports_stack_aliases = STACK_ALIASES in features
-        self._supports_port_claims = PORT_CLAIMS in features
-        self._supports_previews = PREVIEWS in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dependencies: dict[ObjectRef, frozenset[ObjectRef]] = {}  # what each sent object needs
@@ -263,15 +224,12 @@ class NodeAssignments:
 
     def _desired_host_path(self, view: StoreView, key: str) -> bool | None:
         """Return True for a read-only path, because a task cannot move to a node that has not reported it."""
-        is_supported = self._supports_host_items if key.startswith(IMAGE_KEY_PREFIX) else self._supports_host_paths
-        if not is_supported or not view.size(Service, "host_item", key):
+        if not view.size(Service, "host_item", key):
             return None
         return bool(view.size(Service, "read_only_path", key))
 
     def _desired_standby_tasks(self, view: StoreView, group: str) -> list[Task] | None:
         """Return the group's standby tasks. An empty list keeps a node with one of its volumes subscribed."""
-        if not self._supports_standby:
-            return None
         tasks = build_standby_tasks(view, group, self.node_id, self._subscriptions.standby)
         return tasks if tasks or self._ref_counts["standby", group] else None
 
@@ -287,20 +245,7 @@ class NodeAssignments:
         if endpoint is None:
             return None
         if endpoint.web and not self._serves_automatic_routes:
-            endpoint = endpoints.without_automatic_route(view, endpoint)
-        return endpoint and self._without_unsupported_fields(endpoint)
-
-    def _without_unsupported_fields(self, endpoint: ServiceEndpoint) -> ServiceEndpoint:
-        if endpoint.holds_ports and not self._supports_backend_ports:
-            endpoint = replace(endpoint, holds_ports=False)
-        if endpoint.held_vip_ports and not self._supports_port_holds:
-            endpoint = endpoints.without_port_holds(endpoint)
-        if (endpoint.requires or endpoint.is_dormant) and not self._supports_endpoint_dependencies:
-            endpoint = replace(endpoint, requires=(), is_dormant=False)
-        if endpoint.stack_aliases and not self._supports_stack_aliases:
-            endpoint = replace(endpoint, stack_aliases=())
-        if endpoint.port_claim and not self._supports_port_claims:
-            endpoint = replace(endpoint, port_claim="")
+            return endpoints.without_automatic_route(view, endpoint)
         return endpoint
 
     def _desired_peer(self, view: StoreView, id: str) -> Peer | None:
@@ -308,8 +253,6 @@ class NodeAssignments:
         if peers.peer_network_id(id) not in self._sent["networks"]:
             return None
         peer = self._subscriptions.peer(view, id)
-        if peer is not None and not self._supports_peer_liveness:
-            peer = replace(peer, is_down=False, is_abandoned=False)
         is_own_container = peer is not None and peer.node_id == self.node_id and not id.endswith(f"/{self.node_id}")
         return None if is_own_container else peer
 
@@ -326,8 +269,6 @@ class NodeAssignments:
             return None
         service = view.get(Service, task.service_id)
         labels = service.spec.labels if service else {}
-        if not self._supports_retained_data:
-            labels = labels_for_older_worker(labels)
         resolved = with_spec_and_networks(
             view,
             task,
@@ -345,22 +286,21 @@ class NodeAssignments:
             service_annotations=labels or None,
         )
         if service is not None:
-            files = find_task_generations(view, service, resolved.spec) if self._supports_file_generations else None
             resolved = replace(
                 self._with_backend_ports(view, service, resolved),
-                drains_connections=self._supports_connection_drains and drains_connections(view, service, task),
-                project_files=files,
+                drains_connections=drains_connections(view, service, task),
+                project_files=find_task_generations(view, service, resolved.spec),
                 endpoint_ports=() if service.unpublished else task.endpoint_ports,
-                port_claim=self._port_claim(service, task),
+                port_claim=port_claim(service) if task.endpoint_ports else "",
                 route_ports=self._route_ports(service, task),
                 has_credentials=registry_auth.has_registry_credentials(view, service),
-                inherited_hostname=self._inherited_hostname(service, task),
-                image_copies=service.image_copies if service.image_copies and self._supports_image_copies else None,
-                former_services=service.former_services if self._supports_former_services else (),
+                inherited_hostname=_inherited_hostname(service, task),
+                image_copies=service.image_copies or None,
+                former_services=service.former_services,
                 confined=service.spec.confined,
                 foreign_images=find_foreign_images(view, service, resolved.spec),
                 fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,
-                preview_id=find_preview_id(view, service) if self._supports_previews else "",
+                preview_id=find_preview_id(view, service),
             )
         resolved = _without_name_scopes(_with_hidden_hostname(resolved))
         sent = self._sent["tasks"].get(id)
@@ -373,21 +313,11 @@ class NodeAssignments:
 
     def _with_backend_ports(self, view: StoreView, service: Service, task: Task) -> Task:
         ports = backend_ports(service)
-        if not ports or not self._supports_backend_ports:
+        if not ports:
             return task
         if must_reopen_ports(service.spec) and not is_restoring_version_without_ports(view, service):
             return replace(task, backend_ports=ports)
-        if self._supports_port_holds:
-            return replace(task, backend_ports=ports, backend_ports_optional=True)
-        return task  # version 0.4.0 would fail a release that no longer listens
-
-    def _inherited_hostname(self, service: Service, task: Task) -> str:
-        if not service.slot_hostnames or not self._supports_slot_hostnames:
-            return ""
-        return service.slot_hostnames.get(base_slot_key(task), "")
-
-    def _port_claim(self, service: Service, task: Task) -> str:
-        return port_claim(service) if task.endpoint_ports and self._supports_port_claims else ""
+        return replace(task, backend_ports=ports, backend_ports_optional=True)
 
     def _route_ports(self, service: Service, task: Task) -> tuple[int, ...]:
         """Return the ports that the worker waits for when the task starts and stops. A stopped service does not wait."""
@@ -395,7 +325,7 @@ class NodeAssignments:
         return self._subscriptions.route_ports(service, task) if waits else ()
 
     def _mark_standby_groups(self, view: StoreView, id: str, placement: VolumePlacement | None) -> None:
-        groups = find_standby_groups(view, placement) if placement and self._supports_standby else set()
+        groups = find_standby_groups(view, placement) if placement else set()
         self._update_ref_counts(("homes", id), frozenset(("standby", group) for group in groups))
         if placement != self._sent["homes"].get(id):
             self._dirty["standby"].update(dict.fromkeys(groups))
@@ -461,6 +391,10 @@ def _dependencies_of(task: Task | None) -> frozenset[ObjectRef]:
     return frozenset(refs)
 
 
+def _inherited_hostname(service: Service, task: Task) -> str:
+    return service.slot_hostnames.get(base_slot_key(task), "") if service.slot_hostnames else ""
+
+
 def _blob_assignment(content: RegistryContent | None, node_id: str) -> BlobAssignment | None:
     if content is None or node_id not in content.assigned_nodes:
         return None
@@ -490,7 +424,7 @@ def _with_hidden_hostname(task: Task) -> Task:
 
 
 def _without_name_scopes(task: Task) -> Task:
-    """Nodes get the scopes of names only with the endpoints. Earlier versions would drop the fields from a task."""
+    """Nodes get the scopes of names only with the endpoints."""
     if task.spec is None or not any(each.stack_aliases or each.hostname_scope for each in task.spec.networks):
         return task
     networks = [replace(each, stack_aliases=[], hostname_scope="") for each in task.spec.networks]

@@ -5,18 +5,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from common.model import Node, VolumePlacement
-from common.model.feature_gates import PLANNED_SHUTDOWNS
 from common.model.node import NodeShutdown
 from common.protocol.wire import ShutdownReport
 from manager.store.base import StoreView
-from manager.validation.version_skew import find_outdated_manager
 
 
 def with_shutdown_report(view: StoreView, node: Node, report: ShutdownReport) -> Node:
     """Return the node with its shutdown recorded. An evacuation that has ended never resumes."""
-    if find_outdated_manager(view, PLANNED_SHUTDOWNS):
-        return node
-
     previous = node.status.shutdown or NodeShutdown(evacuating=True)
     has_receiver = any(other.id != node.id and other.status.is_in_service for other in view.all(Node))
     evacuating = report.can_wait and previous.evacuating and has_receiver

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from common.aio.timeouts import wait_event
 from common.errors import InvalidArgument, NoSpace, Unavailable
 from common.model import Node, NodeDescription
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol import wire
 from manager.dispatcher.debounce import AssignmentDebouncer
 from manager.dispatcher.draining import EndpointAcks, EndpointDrainBarrier
@@ -98,7 +97,6 @@ class WorkerSession:
             context.subscriptions,
             self._schedule_flush,
             self.close,
-            hello.description.features,
             serves_automatic_routes=hello.description.serves_automatic_routes,
         )
         self.endpoint_acks = EndpointAcks(lambda: not self._sequence or self._assignments.has_dirty_endpoints)
@@ -300,13 +298,9 @@ class WorkerSession:
             if self._changes_due:
                 await self._send_changes()
             while self._network_check_queue:
-                await self._send(replace(self._network_check_queue.popleft(), digest=self._comparable_digest()))
+                await self._send(replace(self._network_check_queue.popleft(), digest=self._assignments.digest()))
         self._sending = True
         await self._socket.close(code=WSCloseCode.GOING_AWAY, message=self._close_reason.encode()[:120])
-
-    def _comparable_digest(self) -> str:
-        """Return the digest of the sent assignments, or "" for a worker of an older release, which drops unknown fields."""
-        return self._assignments.digest() if {*SUPPORTED_FEATURES} <= {*self._hello.description.features} else ""
 
     async def _handle_heartbeat(self) -> None:
         """Respond to a heartbeat directly if the connection is idle, as it usually is, and otherwise through the writer."""

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 async def require_store_access(dispatcher: Dispatcher, node: Node, location: StoreLocation) -> None:
-    """Raise Conflict if the node cannot read the store, or Unavailable if it does not respond. Older nodes always pass."""
+    """Raise Conflict if the node cannot read the store, or Unavailable if it does not respond."""
     try:
         report = await dispatcher.check_node_network(node.id, wire.NetworkRequest(id="", store=location))
     except Unavailable as error:

@@ -12,7 +12,6 @@ from common.model import (
 from common.model.node import NodeCheckFailure
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, select_failed_checks
 from manager.findings.cut_off import cut_off_finding
-from manager.findings.dashboard_domain import downgrade_findings
 from manager.findings.disks import READ_ONLY_REMEDY, disk_findings
 from manager.findings.finding import Category, Finding, Kind
 from manager.findings.overdue import overdue_findings
@@ -26,7 +25,6 @@ from manager.state.volumes.volumes import (
     has_replica,
 )
 from manager.store.base import StoreView
-from manager.validation.version_skew import describe_unreadable_objects
 
 _PROBE_KINDS = {kind.value.doctor_topic: kind for kind in Kind if kind.value.category is Category.PROBE}
 
@@ -43,7 +41,6 @@ def node_findings(view: StoreView, node: Node, addresses: NodeAddressChecker, *,
         return
 
     yield from disk_findings(node)
-    yield from _release_findings(view, node)
     yield from overdue_findings(view, node)
     yield from ingress_findings(node, has_routes=has_routes)
 
@@ -101,17 +98,6 @@ def probe_findings(node: Node, failures: Iterable[NodeCheckFailure]) -> Iterator
 
 def is_unreachable_manager(node: Node) -> bool:
     return node.manager_status is not None and node.manager_status.reachability == "unreachable"
-
-
-def _release_findings(view: StoreView, node: Node) -> Iterator[Finding]:
-    """Report a node whose release is too old for the dashboard's domain, or a manager that cannot read the current state."""
-    yield from downgrade_findings(view, node)
-    if not is_unreachable_manager(node) or node.status.state != "ready":
-        return
-    if unreadable := describe_unreadable_objects(view, node.description.features):
-        text = f"the manager on this node keeps exiting because its older release does not support {unreadable}"
-        hint = "upgrade the node with `shoal cluster upgrade`, or see docs/guides/upgrade.md on downgrading"
-        yield Finding(Kind.OUTDATED_MANAGER, ERROR, node_name(node), text, hint)
 
 
 def _suggest_node_recovery(view: StoreView, node: Node) -> str:

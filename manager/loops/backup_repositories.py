@@ -11,7 +11,6 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from common.model import BackupTarget, BackupTargetSpec, Node
-from common.model.feature_gates import REPOSITORY_REPORTS
 from common.model.target import NODES_PREFIX
 from manager.loops.base import Requeue
 from manager.state.backups.backup_repositories import find_repository_hosts, reported_repository
@@ -54,7 +53,7 @@ def _relevant_fields(item: object) -> object:
 
 def _accepts_repositories(node: Node) -> bool:
     is_active = node.status.state == "ready" and node.spec.availability == "active"
-    return is_active and REPOSITORY_REPORTS in node.description.features and not node.description.disk_pressure
+    return is_active and not node.description.disk_pressure
 
 
 def _record_holders(target: BackupTarget, hosts: Sequence[Node]) -> dict[str, list[str]]:

@@ -15,8 +15,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from common.clock import pending_deadline
-from common.model import Node, RegistryBlob, RegistryManifest, RegistryTag
-from common.model.feature_gates import CACHE_EVICTION
+from common.model import RegistryBlob, RegistryManifest, RegistryTag
 from common.model.registry import repository_object_id
 from common.protocol.registry_api import Blob, CacheUseReport, EvictCachedImages, EvictedContent
 from manager.registry.cached_manifests import is_cached_manifest
@@ -46,9 +45,6 @@ def record_cache_use(view: StoreView, report: CacheUseReport) -> tuple[Sequence[
 
 
 def evict_cached_images(view: StoreView, request: EvictCachedImages) -> tuple[Sequence[Change], EvictedContent]:
-    if _has_node_without_use_reports(view):
-        return [], EvictedContent()
-
     planner = _EvictionPlanner(view)
     evicted: _Manifests = {}
     digests = []
@@ -156,8 +152,3 @@ def _last_use(view: StoreView, manifest: RegistryManifest) -> datetime:
 
 def _is_recent(view: StoreView, time: datetime, period: timedelta) -> bool:
     return pending_deadline(time, period, view.now) is not None
-
-
-def _has_node_without_use_reports(view: StoreView) -> bool:
-    running = (node.description for node in view.all(Node) if node.status.state == "ready")
-    return any(each.engine.engine_version and CACHE_EVICTION not in each.features for each in running)

@@ -12,7 +12,6 @@ from collections.abc import Collection, Iterable, Iterator
 from msgspec.structs import replace
 
 from common.model import Node, Service, ServiceSpec, Task, TaskState, VolumePlacement
-from common.model.feature_gates import FILES_SUBPATHS
 from common.model.shared import Mount, VolumeOptions
 from common.project_paths import (
     AUTOMATIC,
@@ -139,8 +138,7 @@ def _choose_labels(view: StoreView, service: str, outer: VolumeOptions, placemen
     """Keep the volume's settings. One that no service mounts gets those of `.`."""
     deployed = _find_deployed_labels(view, service, placement.spec.name)
     settings = deployed or outer.labels
-    node = view.get(Node, placement.primary)
-    can_deliver = node is not None and FILES_SUBPATHS in node.description.features
+    can_deliver = view.get(Node, placement.primary) is not None
     if not (can_deliver and _receives_files(outer.labels) and _receives_files(settings)):
         return deployed or {name: value for name, value in settings.items() if name not in DELIVERY_LABELS}
 

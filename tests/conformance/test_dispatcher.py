@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -28,7 +28,6 @@ from common.model import (
     VolumePlacement,
     VolumePlacementSpec,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import CUT_OFF_MESSAGE, DispatcherConfig, EngineDescription, ManagerStatus, RootCA, TLSInfo
 from common.protocol import wire
 from manager.auth.ca.authorizer import PEER_KEY
@@ -65,9 +64,9 @@ class ScriptedWorker:
         assert frame.type is aiohttp.WSMsgType.CLOSE, frame
         return str(frame.extra)
 
-    async def handshake(self, node_id: str = "n1", digest: str = "", features: Sequence[str] = ()) -> wire.FromManager:
+    async def handshake(self, node_id: str = "n1", digest: str = "") -> wire.FromManager:
         """Perform the handshake and return the first message after the welcome."""
-        description = NodeDescription(hostname="box", features=[*features])
+        description = NodeDescription(hostname="box")
         await self.send(wire.Hello(node_id=node_id, description=description, digest=digest))
         assert isinstance(await self.receive(), wire.Welcome)
         return await self.receive()
@@ -144,18 +143,16 @@ async def test_worker_with_matching_digest_gets_no_full_resync(harness: Dispatch
         assert isinstance(await peer.handshake(digest="something else"), wire.Complete)
 
 
-@pytest.mark.parametrize(("features", "expects_digest"), [(SUPPORTED_FEATURES, True), (SUPPORTED_FEATURES[:-1], False)])
-async def test_assignment_digest_is_sent_only_to_workers_with_all_features(
-    harness: DispatcherHarness, features: list[str], expects_digest: bool
-) -> None:
+async def test_network_check_carries_the_assignment_digest(harness: DispatcherHarness) -> None:
     async with harness.connect_worker() as peer:
-        await peer.handshake(features=features)
+        first = await peer.handshake()
+        assert isinstance(first, wire.Complete)
         check = asyncio.ensure_future(harness.dispatcher.check_node_network("n1", wire.NetworkRequest(id="")))
         while not isinstance(network_request := await peer.receive(), wire.NetworkRequest):
             pass
         await peer.send(wire.NetworkReport(id=network_request.id))
         await check
-    assert bool(network_request.digest) is expects_digest
+    assert network_request.digest == wire.assignments_digest(first.assignments)
 
 
 async def test_changes_are_batched(harness: DispatcherHarness) -> None:

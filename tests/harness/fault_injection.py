@@ -107,11 +107,6 @@ def _duplicate_volume(shop: Shop) -> list[StoredObject]:
     return [shop.only(Service, spec__labels=labels, spec__task_template__container_spec__mounts=[mount]), *nodes]
 
 
-def _downgrade_manager(shop: Shop) -> list[StoredObject]:
-    node = shop.node(manager_status=ManagerStatus(reachability="unreachable"), description__features=[])
-    return [node, model.StackVariables(id="variables", spec=model.StackSpec(name="shop"))]
-
-
 def _expire_token(shop: Shop) -> list[StoredObject]:
     token = model.Token(digest=b"a", kind="token", created_at=shop.now - timedelta(days=30), expires_at=shop.now)
     return [model.User(id="u", spec=model.UserSpec(name="ci"), tokens=[token])]
@@ -152,7 +147,6 @@ INJECTIONS: dict[Kind, Callable[[Shop], list[StoredObject]]] = {
     Kind.FIREWALL: lambda shop: [shop.node(description__blocking_firewall_chain="FORWARD")],
     Kind.PORT_CONFLICT: lambda shop: [shop.node(description__taken_ports=["22/tcp"])],
     Kind.ADDRESSES: lambda shop: [shop.node(description__subnets=["10.0.0.0/8"])],
-    Kind.OUTDATED_MANAGER: _downgrade_manager,
     Kind.OVERDUE_DUTY: lambda shop: [
         shop.node(description__overdue_duties=[OverdueDuty(duty="image cleanup", cause="read-only file system")])
     ],

@@ -8,13 +8,6 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, CONFINED_LABEL, SHARED_LABEL, STACK_LABEL
 from common.model import Deployment, Network, Service, Task, TaskState
-from common.model.feature_gates import (
-    CONNECTION_DRAINS,
-    ENDPOINT_DEPENDENCIES,
-    PORT_HOLDS,
-    STACK_ALIASES,
-    SUPPORTED_FEATURES,
-)
 from common.model.service import PRIVATE_SCOPE
 from common.model.service_policy import BackendRole
 from common.model.task import MAX_HOLD_TIME, NetworkUse
@@ -323,7 +316,7 @@ def test_release_must_listen_if_it_declares_an_overlap_or_a_timeout(keys: dict, 
     shop = Shop(app=define())
     shop.deploy(app=define(start=100, **keys))
     shop.advance(1)
-    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, SUPPORTED_FEATURES)
+    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print)
     sent = node.take_snapshot(shop.view).tasks.values()
     assert {(task.backend_ports, task.backend_ports_optional) for task in sent} == {((9000,), is_optional)}
 
@@ -342,7 +335,7 @@ def test_rollback_requires_ports_only_if_its_version_listened(command: str, list
     else:
         shop.commit(*roll_back_service(shop.view, shop.named("app")).changes)
     shop.advance(1)
-    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, SUPPORTED_FEATURES)
+    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print)
     sent = [task for task in node.take_snapshot(shop.view).tasks.values() if task.service_id == shop.named("app").id]
     assert {(task.backend_ports, task.backend_ports_optional) for task in sent} == {((9100,), is_optional)}
 
@@ -364,23 +357,12 @@ def test_inferred_order_is_ignored_and_the_first_plan_says_so() -> None:
     assert shop.running(app.id) == tasks
 
 
-def test_older_worker_neither_requires_optional_ports_nor_blocks_a_started_task() -> None:
-    shop = Shop(app=define())
-    shop.deploy(app=define(start=30))
-    shop.advance(1)
-    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, {*SUPPORTED_FEATURES} - {PORT_HOLDS})
-    sent = node.take_snapshot(shop.view)
-    assert {task.backend_ports for task in sent.tasks.values()} == {()}
-    assert {(each.awaits_replacement, each.held_vip_ports) for each in sent.endpoints.values()} == {(False, ())}
-
-
-def assign(shop: Shop, without: str = "") -> Assignments:
-    """Return the assignments of a node that lacks the feature `without`."""
-    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, {*SUPPORTED_FEATURES} - {without})
+def assign(shop: Shop) -> Assignments:
+    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print)
     return node.take_snapshot(shop.view)
 
 
-def test_older_node_receives_no_stack_alias_and_the_same_tasks() -> None:
+def test_stack_alias_is_sent_only_with_the_endpoints() -> None:
     shop = Shop(app=define())
     (service,) = shop.view.all(Service)
     template = service.spec.task_template
@@ -389,10 +371,8 @@ def test_older_node_receives_no_stack_alias_and_the_same_tasks() -> None:
     shop.commit(PutObject(replace(service, spec=spec)))
 
     current = assign(shop)
-    older = assign(shop, without=STACK_ALIASES)
     assert b"private-name" in msgspec.msgpack.encode(current.endpoints)
-    assert b"private-name" not in msgspec.msgpack.encode(older)
-    assert older.tasks == current.tasks
+    assert b"private-name" not in msgspec.msgpack.encode(current.tasks)
 
 
 def share_networks(shop: Shop) -> None:
@@ -476,12 +456,11 @@ def test_confined_generated_name_yields_to_another_stack(rival: str) -> None:
     assert subscriptions.endpoint(shop.view, id).backends[0].aliases == ["shop/shop-eu-db-1"]
 
 
-def test_endpoints_name_required_dependencies_for_the_nodes_that_support_them() -> None:
+def test_endpoints_name_required_dependencies() -> None:
     optional = {"condition": "service_started", "required": False}
     depends_on = {"db": {"condition": "service_started"}, "search": optional}
     shop = Shop(app=define(depends_on=depends_on), db=define(), search=define())
     assert (shop.vip().requires, shop.vip().is_dormant) == (("shop_db",), False)
-    assert not any(endpoint.requires for endpoint in assign(shop, without=ENDPOINT_DEPENDENCIES).endpoints.values())
 
 
 def test_service_that_has_completed_is_dormant() -> None:
@@ -502,4 +481,3 @@ def test_old_task_drains_its_connections_only_with_start_first(keys: dict, drain
 
     sent = {(task.desired_state, task.drains_connections) for task in assign(shop).tasks.values()}
     assert sent == {(TaskState.SHUTDOWN, drains), (TaskState.RUNNING, False)}
-    assert not any(task.drains_connections for task in assign(shop, without=CONNECTION_DRAINS).tasks.values())

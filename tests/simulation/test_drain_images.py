@@ -6,8 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node, ServiceMode, ServiceSpec, Task, TaskState
-from common.model.feature_gates import IMAGE_WAITS, SUPPORTED_FEATURES
-from common.model.node import EngineDescription
 from common.model.service import Placement, Replicated, UpdateConfig
 from manager.api.task_messages import task_status_message
 from manager.dispatcher.node_assignments import NodeAssignments
@@ -166,23 +164,6 @@ def test_new_session_receives_the_awaited_image() -> None:
     session = NodeAssignments("new", SubscriptionIndex(), lambda: None, lambda _: None)
     [task] = session.take_snapshot(cluster.view).standby["web"]
     assert (task.desired_state, task.spec.container_spec.image) == (TaskState.READY, "web:1")
-
-
-@pytest.mark.parametrize("older", ["worker", "manager"])
-def test_drain_does_not_wait_for_a_report_that_cannot_come(older: str) -> None:
-    cluster = PullingCluster("new")
-    cluster.images["new"] = PRESENT
-    if older == "worker":
-        cluster.describe("new", standby_versions=None)
-    else:
-        node = cluster.view.get(Node, "old")
-        cluster.commit(PutObject(replace(node, spec=replace(node.spec, role="manager"))))
-        features = [feature for feature in SUPPORTED_FEATURES if feature != IMAGE_WAITS]
-        cluster.describe("old", features=features, engine=EngineDescription(engine_version="older"))
-
-    cluster.set_node("old", availability="drain")
-    cluster.advance(30)
-    assert cluster.nodes() == ["new"]
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from common.compose.names import STACK_LABEL
 from common.model import Cluster, ContainerSpec, Node, Service, ServiceSpec, TaskSpec, Version
 from common.model.container import DeviceMapping
-from common.model.feature_gates import HOST_ITEM_REPORTS
 from common.model.service import (
     Dependency,
     EndpointSpec,
@@ -194,16 +193,10 @@ def test_silent_node_delays_a_task_briefly_and_is_chosen_last() -> None:
     assert nodes_of(sim) == ["c"]
 
 
-@pytest.mark.parametrize("cause", ["hung", "earlier release"])
-def test_node_that_cannot_report_is_neither_awaited_nor_excluded(cause: str) -> None:
+def test_node_that_cannot_report_is_neither_awaited_nor_excluded() -> None:
     sim = cluster(a=None, c=[*KEYS])
-    key = MEDIA if cause == "hung" else IMAGE
-    if cause == "hung":
-        describe(sim, "a", unchecked_host_paths=[MEDIA])
-    else:
-        features = [each for each in sim.view.get(Node, "a").description.features if each != HOST_ITEM_REPORTS]
-        describe(sim, "a", features=features, unchecked_host_paths=None)
-    assert deploy(sim, spec(key, replicas=2, max_replicas=1)) == ["a", "c"]
+    describe(sim, "a", unchecked_host_paths=[MEDIA])
+    assert deploy(sim, spec(MEDIA, replicas=2, max_replicas=1)) == ["a", "c"]
 
 
 @pytest.mark.parametrize("key", KEYS)

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import ContainerSpec, Node, ServiceMode, ServiceSpec
+from common.model import ContainerSpec, ServiceMode, ServiceSpec
 from common.model.service import Dependency, Placement, Replicated, TaskRestartPolicy, UpdateConfig
 from common.model.shared import Mount, VolumeOptions
 from common.project_paths import (
@@ -16,9 +16,7 @@ from common.project_paths import (
     PATH_KIND_LABEL,
 )
 from manager.loops.updates.rollback import roll_back_service
-from manager.scheduling.nested_volumes import with_nested_volumes
 from manager.state.tasks.specs import task_spec
-from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.volumes import SimulatedVolume
 
@@ -142,11 +140,3 @@ def test_a_rollback_joins_volumes_from_different_nodes_unless_constraints_preven
         volume.run_round()
         cluster.advance(5)
     assert restored_mounts(cluster) == ([ROOT] if node else [ROOT, UPLOADS])
-
-
-def test_an_older_node_keeps_the_paths_files(cluster: Simulation) -> None:
-    cluster.create("jobs", spec("jobs", mount("src", "files:src")))
-    cluster.advance(60)
-    node = cluster.view.get(Node, "node0")
-    cluster.commit(PutObject(replace(node, description=replace(node.description, features=[]))))
-    assert with_nested_volumes(cluster.view, spec("web:1", ROOT)) == spec("web:1", ROOT, mount("src", "files:src"))

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Deployment, Node, Service, Task, TaskState
-from common.model.feature_gates import PORT_CLAIMS, SUPPORTED_FEATURES
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.stacks.deploys.planner import plan_deploy
@@ -50,8 +49,8 @@ class Forge(Simulation):
         self.commit(PutObject(node))
         return node
 
-    def claims(self, without: str = "") -> set[str]:
-        node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, {*SUPPORTED_FEATURES} - {without})
+    def claims(self) -> set[str]:
+        node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print)
         sent = node.take_snapshot(self.view)
         return {each.port_claim for each in (*sent.endpoints.values(), *sent.tasks.values())} - {""}
 
@@ -70,7 +69,6 @@ def test_only_a_user_renews_the_claim_of_a_waiting_service(mode: str, is_waiting
     second = forge.claims()
     forge.restart_service()
     assert len(first | second | forge.claims()) == (3 if is_waiting else 1)
-    assert not forge.claims(without=PORT_CLAIMS)
 
 
 def test_wait_names_its_cause_and_its_end() -> None:

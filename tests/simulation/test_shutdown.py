@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Cluster, EndpointSpec, PortConfig, ServiceMode, ServiceSpec, TaskState, UpdateConfig
-from common.model.node import EngineDescription
 from common.model.service import Placement, Replicated, Reservation, ResourceRequirements, TaskRestartPolicy
 from common.model.slot_pin import AnonymousVolume
 from common.model.volume_placement import MOVE_BLOCKED
@@ -64,9 +63,7 @@ def test_volume_moves_to_a_node_that_had_only_deferred_its_image(sim: Simulation
     assert volume.writers() == {target}
 
 
-@pytest.mark.parametrize(
-    "obstacle", ["no replica", "local port", "no capacity", "no quorum", "old manager", "blocked", "no image"]
-)
+@pytest.mark.parametrize("obstacle", ["no replica", "local port", "no capacity", "no quorum", "blocked", "no image"])
 def test_volume_stays_without_delaying_the_shutdown(sim: Simulation, obstacle: str) -> None:
     spec = volume_service_spec(copies="0" if obstacle == "no replica" else "1")
     resources = ResourceRequirements(reservations=Reservation(nano_cpus=3 * 10**9))
@@ -83,8 +80,6 @@ def test_volume_stays_without_delaying_the_shutdown(sim: Simulation, obstacle: s
             sim.create("web", replace(WEB, task_template=template(resources=resources), mode=THREE_REPLICAS))
         case "no quorum":
             report_shutdown(sim, bystander)
-        case "old manager":
-            edit_node(sim, bystander, "description", features=[], engine=EngineDescription(engine_version="old"))
         case "no image":
             edit_node(sim, before.replicas[0], "description", standby_errors={"db": "connection refused"})
         case "blocked":

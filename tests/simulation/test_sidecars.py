@@ -9,7 +9,6 @@ from common.auth.caller import DEPLOY, Caller
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from common.model import Deployment, Node, Service, ServiceSpec, Stack, Task, TaskState
-from common.model.feature_gates import SIDECARS, SUPPORTED_FEATURES
 from common.model.service import Autoscale
 from common.model.slot_pin import PATH_MISSING, PATH_NON_EMPTY
 from common.one_off import ONE_OFF_LABEL
@@ -32,7 +31,6 @@ from manager.state.volumes.repin import plan_repin
 from manager.store.base import CommitEvent, PutObject
 from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.confinement import confinement_violation
-from manager.validation.version_skew import check_new_manager_features
 from tests.harness.deploy_user import as_deploy_user
 from tests.harness.store_invariants import find_invariant_violations
 from tests.simulation.cluster import Simulation
@@ -42,7 +40,6 @@ from tests.simulation.volumes import SimulatedVolume
 from tests.simulation.worker import Behavior, Fault
 
 NODES = ("a", "b", "c")
-OLDER_FEATURES = [feature for feature in SUPPORTED_FEATURES if feature != SIDECARS]
 REPLICATED = {"data": {"x-shoal": {"copies": 2, "failover_after": "30s"}}}
 USER = Caller(name="dev", role=DEPLOY, stacks=("shop",))
 Entry = dict[str, Any]
@@ -520,25 +517,6 @@ def test_api_cannot_break_the_rules() -> None:
             admit_new_service(cluster.view, "id", with_container(extra, network_mode=f"service:{owner}"))
     with pytest.raises(InvalidArgument, match="development node"):
         admit_new_service(cluster.view, "id", with_container(extra, network_mode="container:vpn"))
-
-
-def test_older_nodes_get_no_member_and_older_managers_no_group() -> None:
-    cluster = Servers()
-    for node in ("a", "c"):
-        edit_node(cluster, node, "description", features=OLDER_FEATURES)
-    cluster.up(vpn=service(), app=sharer())
-    assert cluster.node_of("vpn", "app") == "b"
-    cluster.change_node("b", availability="drain")
-    assert {task.node_id for task in cluster.view.all(Task)} == {"b", ""}
-    assert "an older release on 2 nodes" in cluster.explain("vpn")
-    with pytest.raises(Conflict, match=r"shared namespaces \(shop\)"):
-        check_new_manager_features(cluster.view, "node a", OLDER_FEATURES)
-
-    engine = replace(cluster.view.get(Node, "a").description.engine, engine_version="0.7.0")
-    edit_node(cluster, "a", "description", engine=engine)
-    edit_node(cluster, "a", "spec", role="manager")
-    with pytest.raises(DeployRejected, match="manager a runs an older release"):
-        cluster.up(stack="blog", vpn=service(), app=sharer())
 
 
 @pytest.mark.parametrize("key", ["network_mode", "ipc", "pid"])

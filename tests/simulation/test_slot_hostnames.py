@@ -1,13 +1,11 @@
 """Tests that a slot's hostname reaches its later tasks, through the worker's rules, the store and the assignments."""
 
-from collections.abc import Collection
 from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from common.model import Task
-from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
@@ -27,10 +25,10 @@ def cluster() -> Simulation:
     return simulation
 
 
-def assigned_tasks(cluster: Simulation, features: Collection[str] = SUPPORTED_FEATURES) -> list[Task]:
+def assigned_tasks(cluster: Simulation) -> list[Task]:
     subscriptions = Mock(route_ports=Mock(return_value=()))
     subscriptions.standby.find_groups.return_value = ()
-    sent = NodeAssignments("node0", subscriptions, Mock(), Mock(), features).take_snapshot(cluster.view).tasks
+    sent = NodeAssignments("node0", subscriptions, Mock(), Mock()).take_snapshot(cluster.view).tasks
     return sorted((sent[task.id] for task in cluster.running("db")), key=lambda task: task.slot)
 
 
@@ -56,7 +54,6 @@ def test_task_that_predates_an_upgrade_passes_on_its_hostname(cluster: Simulatio
     scale_to_zero_and_back(cluster)
     cluster.advance(60)
     assert [task.inherited_hostname for task in assigned_tasks(cluster)] == [RANDOM_HOSTNAME, ""]
-    assert [task.inherited_hostname for task in assigned_tasks(cluster, features=())] == ["", ""]
 
 
 def test_configured_hostname_is_not_passed_on(cluster: Simulation) -> None:

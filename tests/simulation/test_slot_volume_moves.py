@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node, ServiceSpec, VolumePlacement
-from common.model.feature_gates import SLOT_VOLUME_MOVES, SUPPORTED_FEATURES
 from common.model.slot_pin import AnonymousVolume
 from manager.api.cluster.drain_plan import DrainPlan
 from manager.state.images.standby import describe_move_image_wait
@@ -161,15 +160,10 @@ def test_volume_stays_if_its_task_cannot_follow(spec: ServiceSpec) -> None:
 
 
 @pytest.mark.parametrize("has_data", [True, False])
-@pytest.mark.parametrize("obstacle", ["source fails", "older nodes"])
-def test_task_waits_for_an_immovable_volume_only_if_it_has_data(obstacle: str, has_data: bool) -> None:
+def test_task_waits_for_an_immovable_volume_only_if_it_has_data(has_data: bool) -> None:
     volume = SlotVolume(service(), has_data=has_data)
-    if obstacle == "older nodes":
-        for id in {*NODES} - {volume.source}:
-            describe_node(volume.cluster, id, features=sorted({*SUPPORTED_FEATURES} - {SLOT_VOLUME_MOVES}))
     volume.drain()
-    if obstacle == "source fails":
-        volume.cluster.set_node(volume.source, state="down")
+    volume.cluster.set_node(volume.source, state="down")
     volume.cluster.advance(600)
     assert len(volume.task_nodes()) == (0 if has_data else 1)
 

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import Node, Service, ServiceMode, ServiceSpec, TaskState, VolumePlacement
-from common.model.feature_gates import STANDBY_IMAGES, SUPPORTED_FEATURES
 from common.model.node import NodeShutdown
 from common.model.service import Placement, Replicated
 from manager.dispatcher.node_assignments import NodeAssignments
@@ -35,9 +34,8 @@ def deploy_on_first_node() -> Simulation:
     return cluster
 
 
-def standby_services(cluster: Simulation, node_id: str, without: str = "") -> list[str]:
-    features = {*SUPPORTED_FEATURES} - {without}
-    assignments = NodeAssignments(node_id, SubscriptionIndex(), lambda: None, lambda _: None, features)
+def standby_services(cluster: Simulation, node_id: str) -> list[str]:
+    assignments = NodeAssignments(node_id, SubscriptionIndex(), lambda: None, lambda _: None)
     return [task.service_id for task in assignments.take_snapshot(cluster.view).standby.get("shop", ())]
 
 
@@ -45,14 +43,13 @@ def test_only_replica_nodes_stand_by_and_only_for_what_they_could_run() -> None:
     cluster = deploy_on_first_node()
     assert standby_services(cluster, "replica") == ["db", "web"]
     assert standby_services(cluster, "other") == []
-    assert standby_services(cluster, "replica", without=STANDBY_IMAGES) == []
 
 
 def test_target_of_a_move_is_told_that_the_move_awaits_the_image() -> None:
     cluster = deploy_on_first_node()
     cluster.set_node("primary", availability="drain")
     cluster.settle()
-    session = NodeAssignments("replica", SubscriptionIndex(), lambda: None, lambda _: None, SUPPORTED_FEATURES)
+    session = NodeAssignments("replica", SubscriptionIndex(), lambda: None, lambda _: None)
     tasks = session.take_snapshot(cluster.view).standby["shop"]
     assert [task.service_id for task in tasks if task.desired_state is TaskState.READY] == ["db"]
 

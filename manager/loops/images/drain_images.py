@@ -12,7 +12,6 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from common.model import Node, Task, TaskState, TaskStatus, Version
-from common.model.feature_gates import IMAGE_WAITS
 from common.model.task import ImageWait
 from manager.loops.tasks.scheduler import predict_node
 from manager.scheduling.scheduler.usage import NodeLoad, compute_node_load, task_reservation
@@ -25,7 +24,6 @@ from manager.state.images.image_waits import (
 from manager.state.images.standby import lacks_standby_image
 from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
-from manager.validation.version_skew import find_outdated_manager
 
 
 class DrainImagePlanner:
@@ -36,8 +34,6 @@ class DrainImagePlanner:
 
     def plan_wait(self, task: Task, version: Version) -> ImageWait | None:
         """Return the wait for a successor of that spec version, or None if the task does not have to wait any longer."""
-        if self._has_outdated_manager:
-            return None
         successor = self._build_successor(task, version)
         current = task.image_wait
         awaited = self._find_suitable_nodes(successor, current.node_ids) if current else []
@@ -102,10 +98,6 @@ class DrainImagePlanner:
             for task in find_tasks_awaiting_node(self._view, id):
                 self._add_task(load, task)
         return loads
-
-    @cached_property
-    def _has_outdated_manager(self) -> bool:
-        return bool(find_outdated_manager(self._view, IMAGE_WAITS))
 
 
 def _can_confirm_images(node: Node) -> bool:

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from common.clock import pending_deadline
 from common.ids import random_object_id
 from common.model import Cluster, Node, Service, Task, TaskState
-from common.model.feature_gates import PLANNED_SHUTDOWNS
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
@@ -31,7 +30,6 @@ from manager.state.tasks.slots import (
     timedelta_from_ns,
 )
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
-from manager.validation.version_skew import find_outdated_manager
 
 MAX_CONCURRENT_MOVES = 5  # tasks, cluster-wide
 POLL_INTERVAL = timedelta(seconds=1)  # while tasks are moving
@@ -123,9 +121,8 @@ def _schedule_automatic_rebalance(view: StoreView, cluster: Cluster) -> Iterator
     if cluster.rebalancing_since is not None or not (cluster.auto_rebalance or cluster.auto_rebalance_stateless):
         return
     stateless_only = not cluster.auto_rebalance
-    if cluster.auto_rebalance or not find_outdated_manager(view, PLANNED_SHUTDOWNS):
-        start = view.now + AUTO_REBALANCE_DELAY
-        yield PutObject(replace(cluster, rebalancing_since=start, rebalancing_stateless_only=stateless_only))
+    start = view.now + AUTO_REBALANCE_DELAY
+    yield PutObject(replace(cluster, rebalancing_since=start, rebalancing_stateless_only=stateless_only))
 
 
 def _is_stable(view: StoreView, task: Task) -> bool:

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from common.ids import random_object_id
 from common.model import EPOCH, Node, Service, Task, VolumePlacement, VolumePlacementSpec
-from common.model.feature_gates import SLOT_VOLUME_MOVES
 from common.model.slot_pin import AnonymousVolume
 from common.model.volume_placement import FAILOVER_NEVER
 from common.one_off import ONE_OFF_LABEL
@@ -40,7 +39,6 @@ from manager.state.volumes.slot_volumes import find_slot_placements, find_volume
 from manager.state.volumes.volume_lineage import next_primary_epoch
 from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
-from manager.validation.version_skew import find_outdated_manager
 
 
 class SlotVolumeMoveLoop:
@@ -121,7 +119,7 @@ def _start_moves(view: StoreView, service: Service) -> Iterator[VolumePlacement]
             existing = find_volume_placement(view, name)
             if existing and not (existing.retired and existing.primary == node.id):
                 continue
-            if not _must_move(view, service, volume.slot, node) or find_outdated_manager(view, SLOT_VOLUME_MOVES):
+            if not _must_move(view, service, volume.slot, node):
                 continue
             placement = existing or _new_placement(view, name, node)
             yield replace(placement, owner=_as_owned_by(service, volume), retired=False)

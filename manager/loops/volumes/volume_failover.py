@@ -311,7 +311,6 @@ def _relevant_node_fields(node: object) -> object:
         node.status.is_cut_off,
         node.status.shutdown,
         node.spec,
-        description.features,
         description.engine.labels,
         description.devices,
         description.host_paths,

@@ -11,10 +11,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Protocol
 
-from common.compose.sidecars import list_owner_names
 from common.limits import MAX_NETWORK_TASKS
 from common.model import Node, PortConfig, Task, TaskSpec, TaskState
-from common.model.feature_gates import SIDECARS
 from common.model.service import NodePin, Placement
 from common.model.shared import Platform
 from manager.scheduling.scheduler.devices import (
@@ -103,19 +101,6 @@ class PinnedNodeFilter:
 
     def explain_rejection(self, count: int, *, alone: bool) -> str:
         return self._pin.reason or f"task is pinned to node {self._pin.node_id}"
-
-
-class SidecarSupportFilter:
-    """Requires a node that stops a sharer before its owner. A development node has its own rules."""
-
-    fixed = True
-
-    def accepts_node(self, load: NodeLoad) -> bool:
-        description = load.node.description
-        return SIDECARS in description.features or description.is_development
-
-    def explain_rejection(self, count: int, *, alone: bool) -> str:
-        return f"an older release on {_format_node_count(count)} cannot share namespaces: run `shoal cluster upgrade`"
 
 
 class HostPortFilter:
@@ -233,8 +218,6 @@ def placement_filters(spec: TaskSpec) -> Iterator[NodeFilter]:
         yield DeviceFilter(requests)
     if requests := nvidia_runtime_requests(spec):
         yield NvidiaRuntimeFilter(requests)
-    if list_owner_names(spec):
-        yield SidecarSupportFilter()
 
 
 def external_volumes(spec: TaskSpec) -> list[str]:

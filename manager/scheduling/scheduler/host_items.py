@@ -22,7 +22,6 @@ from typing import NamedTuple
 
 from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service, SlotPin, Task, TaskSpec
-from common.model.feature_gates import HOST_ITEM_REPORTS, HOST_PATH_REPORTS
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
 from common.specs.host_items import HostItem, ItemKind, list_container_items
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
@@ -203,9 +202,6 @@ def _will_report(node: Node, item: HostItem) -> bool:
     description = node.description
     if item.key in description.host_paths:
         return False
-    if HOST_ITEM_REPORTS not in description.features:
-        return HOST_PATH_REPORTS in description.features and item.kind is not ItemKind.IMAGE
-    # An older manager drops this list from the description, and does not request the items either.
     return description.unchecked_host_paths is not None and item.key not in description.unchecked_host_paths
 
 

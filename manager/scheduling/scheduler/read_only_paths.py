@@ -2,7 +2,6 @@
 
 Every node reports the state of these paths (worker/agent/volumes/host_paths.py), and a slot's pin records the state on its own node.
 Another node must report each path as present, and as non-empty unless it was empty. A path that was missing requires nothing.
-A node of an earlier release cannot report, so it receives tasks as it did in that release.
 
 This is the first rule of manager/scheduling/scheduler/host_items.py, and the only one that also restricts the task's volumes.
 """
@@ -13,7 +12,6 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from common.model import Node, Service, SlotPin, TaskSpec
-from common.model.feature_gates import HOST_PATH_REPORTS
 from common.model.shared import Mount
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
 from manager.scheduling.scheduler.filters import node_satisfies_placement
@@ -36,7 +34,7 @@ class PathRequirement(NamedTuple):
 
     def find_lacking_path(self, node: Node) -> str:
         """Return a path that keeps the task from moving to the node, or ""."""
-        if node.id == self.pin.node_id or HOST_PATH_REPORTS not in node.description.features:
+        if node.id == self.pin.node_id:
             return ""
         for path, state in self.states.items():
             accepted = (PATH_EMPTY, PATH_NON_EMPTY) if state == PATH_EMPTY else (PATH_NON_EMPTY,)

@@ -11,7 +11,6 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from common.model import EPOCH, Node, Service, Task, VolumePlacement, VolumeState
-from common.model.feature_gates import SLOT_VOLUME_MOVES
 from common.model.shared import Mount
 from common.specs.host_items import HostItem
 from common.text.sizes import format_size
@@ -48,7 +47,7 @@ def can_host_volumes(node: Node | None) -> bool:
 
 def satisfies_constraints(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether the node satisfies the placement constraints of the services that fail over with the volume."""
-    return _satisfies_users(placement, node, _find_failover_followers(view, placement))
+    return _satisfies_users(node, _find_failover_followers(view, placement))
 
 
 def _find_followers(view: StoreView, placement: VolumePlacement) -> list[tuple[Service, Mount]]:
@@ -60,9 +59,7 @@ def _find_failover_followers(view: StoreView, placement: VolumePlacement) -> lis
     return with_sidecar_members(view, find_failover_users(view, placement.spec.name))
 
 
-def _satisfies_users(placement: VolumePlacement, node: Node, users: Iterable[tuple[Service, Mount]]) -> bool:
-    if placement.owner and SLOT_VOLUME_MOVES not in node.description.features:
-        return False
+def _satisfies_users(node: Node, users: Iterable[tuple[Service, Mount]]) -> bool:
     return all(node_satisfies_placement(node, service.spec.task_template) for service, _ in users)
 
 
@@ -88,7 +85,7 @@ def _lacks_item_of_primary(
 ) -> bool:
     """Return whether a move would take the users away from a device or an image that they need. Their constraints win."""
     primary = view.get(Node, placement.primary)
-    if primary is None or primary.id == node.id or not _satisfies_users(placement, primary, users):
+    if primary is None or primary.id == node.id or not _satisfies_users(primary, users):
         return False
     items = (item for service, _ in users for item in list_start_items(service))
     return count_missing_items(node, (item for item in items if has_start_item(primary, item))) > 0
@@ -98,7 +95,7 @@ def _suits_users(
     view: StoreView, placement: VolumePlacement, node: Node, users: Sequence[tuple[Service, Mount]]
 ) -> bool:
     """Return whether the node satisfies the constraints of these users of the volume, and has their read-only host paths."""
-    if not _satisfies_users(placement, node, users):
+    if not _satisfies_users(node, users):
         return False
     requirements = find_volume_path_requirements(view, placement.spec.name, users)
     return node.id == placement.primary or not any(each.find_lacking_path(node) for each in requirements)
@@ -136,7 +133,7 @@ def _ineligibility_reason(view: StoreView, placement: VolumePlacement, node: Nod
     if not node.status.is_in_service:
         return "not ready"
     if not can_host_volumes(node):
-        return "paused or drained" if node.spec.availability != "active" else "older release"
+        return "paused or drained"
     if not satisfies_constraints(view, placement, node):
         return "placement constraints not satisfied"
     return (
@@ -179,7 +176,7 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
         if node is None:
             return False
         lacks_path = any(each.is_known_to_lack_path(node) for each in requirements)
-        return lacks_path or not _satisfies_users(placement, node, users)
+        return lacks_path or not _satisfies_users(node, users)
 
     is_short = sum(id != manager_id and not excludes_user(id) for id in retained) < count
     new = [node.id for node in _rank_candidates(view, placement, retained, preferred)] if is_short else []

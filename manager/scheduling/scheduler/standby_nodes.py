@@ -10,7 +10,6 @@ from itertools import islice
 
 from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service
-from common.model.feature_gates import STANDBY_IMAGES
 from common.net.registry_address import LOOPBACK_REGISTRY
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.images.standby import standby_group
@@ -29,8 +28,7 @@ def needs_standby_nodes(service: Service) -> bool:
 
 
 def can_stand_by(node: Node) -> bool:
-    is_usable = node.status.state != "down" and node.spec.availability == "active"
-    return is_usable and STANDBY_IMAGES in node.description.features
+    return node.status.state != "down" and node.spec.availability == "active"
 
 
 def standby_rank(service: Service, node_id: str) -> bytes:

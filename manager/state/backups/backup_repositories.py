@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator
 
 from common.errors import Conflict
 from common.model import BackupTarget, BackupTargetSpec, Node
-from common.model.feature_gates import REPOSITORY_REPORTS
 from common.model.node import HostedRepository
 from common.model.target import NODES_PREFIX
 from manager.state.lookup import node_name
@@ -31,8 +30,6 @@ def has_unique_backups(target: BackupTarget, node: Node, hosts: Iterable[Node]) 
 
 
 def _has_backups_of(target: BackupTarget, host: Node, node: Node) -> bool:
-    if any(REPOSITORY_REPORTS not in each.description.features for each in (host, node)):
-        return host.id in target.spec.node_ids  # earlier releases copy the backups without reporting it
     original = reported_repository(node, target)
     copy = reported_repository(host, target)
     if copy is None:

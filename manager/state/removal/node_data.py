@@ -17,7 +17,6 @@ from common.model import (
     VolumePlacement,
     VolumeState,
 )
-from common.model.feature_gates import RESTORE_WAITS
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.volume_placement import has_volume_affinity
 from manager.state.backups.backup_repositories import (
@@ -171,15 +170,7 @@ def _describe_last_replicas(view: StoreView, node: Node, leaving: Collection[str
 
 
 def _describe_wait(view: StoreView, placement: VolumePlacement, node: Node, leaving: Collection[str]) -> str:
-    name = placement.spec.name
-    problem = f"volume {name} exists only on node {node_name(node)}"
-    managers = (each for each in view.all(Node) if each.spec.role == "manager" and each.id not in leaving)
-    for manager in managers:
-        if manager.description.engine.engine_version and RESTORE_WAITS not in manager.description.features:
-            return (
-                f"{problem}, and may start empty, because manager {node_name(manager)} runs an older release: "
-                f"restore it with `shoal volume restore {name} --on NODE`"
-            )
+    problem = f"volume {placement.spec.name} exists only on node {node_name(node)}"
     return f"{problem}: after the removal, {describe_restore_wait(view, placement, leaving)}"
 
 

@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import ContainerSpec, Node, NodeStatus, RegistryManifest, Service, ServiceSpec, TaskSpec
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol.registry_api import Blob, CacheUseReport, EvictCachedImages, Manifest, PutBlob, PutManifest
 from manager.registry import mutations
 from manager.registry.cache_eviction import PULL_PROTECTION, evict_cached_images, record_cache_use
@@ -183,16 +182,3 @@ async def test_images_of_earlier_releases_go_only_if_a_tag_proves_their_origin(r
     await registry.forget_origins()
     await registry.add("pushed, then cached", "d")
     assert await registry.evict("abcd") == {"untagged", "pushed", "pushed, then cached"}
-
-
-@pytest.mark.parametrize(("features", "remaining"), [([], {"image"}), (SUPPORTED_FEATURES, set())])
-async def test_nothing_goes_while_a_node_cannot_report_its_pulls(
-    registry: Registry, features: list[str], remaining: set[str]
-) -> None:
-    await registry.add("image", "a")
-    node = registry.store.view().get(Node, "node")
-    assert node is not None
-    engine = replace(node.description.engine, engine_version="28")
-    description = replace(node.description, engine=engine, features=features)
-    await registry.store.commit([PutObject(replace(node, description=description))])
-    assert await registry.evict("a") == remaining

@@ -32,7 +32,6 @@ from common.model import (
     VolumePlacementSpec,
     VolumeState,
 )
-from common.model.feature_gates import HOST_PATH_REPORTS
 from common.model.shared import Mount, VolumeOptions
 from common.model.target import NODES_PREFIX
 from common.protocol.wire import Assignments, assignments_digest
@@ -417,14 +416,11 @@ async def test_every_node_receives_the_read_only_host_paths_while_a_service_moun
     await harness.commit(PutObject(Service(id="site", spec=spec)))
     assert worker.receive_update()[0].host_paths == {"/etc/site": True}
 
-    older = NodeAssignments("older", SubscriptionIndex(), lambda: None, lambda _: None, features=())
-    assert not older.take_snapshot(harness.store.view()).host_paths
-
     await harness.commit(DeleteObject(harness.store.view().get(Service, "site")))
     assert worker.receive_update()[1] == {"host_paths": ["/etc/site"]}
 
 
-async def test_node_of_an_earlier_release_is_asked_for_paths_but_not_for_images(harness: AssignmentsHarness) -> None:
+async def test_node_is_asked_for_writable_paths_and_local_images(harness: AssignmentsHarness) -> None:
     worker = harness.worker()
     mounts = [Mount(type="bind", source="/srv/data", target="/data")]
     container = ContainerSpec(image="hello", pull_policy="never", mounts=mounts)
@@ -432,6 +428,3 @@ async def test_node_of_an_earlier_release_is_asked_for_paths_but_not_for_images(
     spec = ServiceSpec(name="site", labels={"shoal.as-project": ""}, task_template=template)
     await harness.commit(PutObject(Service(id="site", spec=spec)))
     assert worker.receive_update()[0].host_paths == {"/srv/data": False, "image:hello": False}
-
-    older = NodeAssignments("older", SubscriptionIndex(), lambda: None, lambda _: None, features=[HOST_PATH_REPORTS])
-    assert older.take_snapshot(harness.store.view()).host_paths == {"/srv/data": False}

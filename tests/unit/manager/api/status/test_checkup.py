@@ -20,8 +20,6 @@ from common.model import (
     RegistryContent,
     Service,
     ServiceSpec,
-    StackSpec,
-    StackVariables,
     UpdateStatus,
     WebCertificate,
     WebCertificateSpec,
@@ -192,15 +190,6 @@ def test_membership_errors_are_listed_first() -> None:
         DoctorFinding(level=ERROR, topic=topic, text="", node=at) for topic, at in (("quorum", ""), (MEMBERSHIP, "a"))
     )
     assert sort_findings([quorum, membership_error]) == [membership_error, quorum]
-
-
-async def test_downgraded_manager_is_reported_if_it_lacks_a_feature_in_use() -> None:
-    old = make_node("b", manages="unreachable")
-    variables = StackVariables(id="v", spec=StackSpec(name="shop"))
-    assert await run_check(Kind.OUTDATED_MANAGER, make_node("a", manages="reachable"), old) == []
-    (finding,) = await run_check(Kind.OUTDATED_MANAGER, make_node("a", manages="reachable"), old, variables)
-    assert (finding.level, finding.node) == (ERROR, "b")
-    assert "does not support stored variables (shop)" in finding.text
 
 
 async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api) -> None:
