@@ -69,7 +69,6 @@ from manager.state.bootstrap import bootstrap_changes, describe_local_node
 from manager.state.vault import Vault
 from manager.store.raft.membership import ConsensusGroup
 from manager.store.store import StateStore, open_store
-from manager.validation.version_skew import deleted_last_gated_object
 
 log = structlog.get_logger()
 
@@ -183,7 +182,6 @@ async def _serve(
         group.create_task(_record_store(settings.root, location, store, identity), name="store record")
         group.create_task(store.wait_for_migration(), name="migration")
         group.create_task(_sync_snapshot_policy(store, backend.set_snapshot_policy), name="snapshot policy")
-        group.create_task(_compact_removed_kinds(store, backend.force_compaction), name="log compaction")
         group.create_task(dispatcher.run(), name="dispatcher")
         group.create_task(driver.run(), name="driver")
         daemon, capture = LocalDaemonClient(settings.socket), partial(capture_backup, store, vault)
@@ -255,13 +253,6 @@ async def _sync_snapshot_policy(store: StateStore, set_policy: SetSnapshotPolicy
             set_policy(config.snapshot_interval or RaftConfig().snapshot_interval, config.keep_old_snapshots or 0)
             applied = config
         await anext(events)
-
-
-async def _compact_removed_kinds(store: StateStore, compact: Callable[[], None]) -> None:
-    """Compact the log when the last object of a version-gated kind is deleted, so that older releases can replay the log."""
-    async for event in store.watch():
-        if deleted_last_gated_object(store.view(), event):
-            compact()
 
 
 async def _query_managers(identity: NodeIdentity, tls: NodeTlsContexts | None) -> StoreLocation | None:

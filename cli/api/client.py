@@ -10,26 +10,27 @@ import string
 import time
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 from urllib.parse import quote
 
 from cli.api.address import Endpoint
 from cli.api.clock import Clock
 from cli.api.connection import DaemonConnection, connect_to_daemon
-from cli.api.errors import ApiError
+from cli.api.errors import ApiError, CliError
 from cli.api.exchange import Body, HttpExchange
 from cli.api.response import DaemonResponse
 from cli.api.ssh import resolve_ssh_hostname
 from cli.api.urls import with_query
 from common.reasons import ErrorCode
+from common.version import USER_AGENT, describe_unsupported_release, is_unsupported_version
 
 Transport = Callable[[Endpoint, float | None], DaemonConnection]
 
-USER_AGENT = "shoal"
 UNKNOWN_ENDPOINT_MESSAGE = (
     "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
 )
+_SHOAL_PATH_PREFIX = "/shoal/"  # of the endpoints that Docker lacks
 MAX_PREFETCHED = 9  # by default, sshd allows 10 sessions on a shared login
 
 
@@ -37,7 +38,7 @@ class DaemonClient:
     """Sends requests to one daemon.
 
     Every request raises ApiError if the daemon rejects it, and ConnectError if the daemon is unreachable or stays silent for
-    `timeout` seconds.
+    `timeout` seconds. A request to one of Shoal's own endpoints raises CliError if the daemon's release is too old.
     """
 
     def __init__(
@@ -55,6 +56,7 @@ class DaemonClient:
         self._timeout = timeout
         self._prefix = f"/v{version.lstrip('v')}" if version else ""
         self._prefetched: dict[str, HttpExchange] = {}  # by path with query
+        self._server: str | None = None  # the Server header of the latest response
 
     @property
     def endpoint(self) -> Endpoint:
@@ -81,13 +83,8 @@ class DaemonClient:
         """Post a large JSON body with gzip, to an endpoint that accepts it."""
         data = zlib.compress(json.dumps(body, separators=(",", ":")).encode(), wbits=31)
         headers = {"Content-Encoding": "gzip"}
-        try:
-            with self.stream("POST", path, body=data, content_type="application/json", headers=headers) as response:
-                return response.json()
-        except ApiError as error:
-            if error.status != 400:
-                raise
-        return self.post(path, body)  # 0.2.0 takes the compressed body for invalid JSON
+        with self.stream("POST", path, body=data, content_type="application/json", headers=headers) as response:
+            return response.json()
 
     @contextmanager
     def prefetch(self, targets: Iterable[str]) -> Iterator[None]:
@@ -134,14 +131,14 @@ class DaemonClient:
 
         prefetched = self._prefetched.pop(target, None) if method == "GET" else None
         exchange = prefetched or self._send(method, target, headers, body)
-        return _read_successful_response(exchange, path)
+        return self._read_successful_response(exchange, path)
 
     def hijack(self, path: str, body: Any = None, **query: Any) -> DaemonConnection:
         """Send a POST request and return the connection after the daemon has upgraded it to a raw stream."""
         data = b"" if body is None else json.dumps(body, separators=(",", ":")).encode()
         headers = {"Content-Type": "application/json", "Connection": "Upgrade", "Upgrade": "tcp"}
         exchange = self._send("POST", with_query(path, query), headers, data)
-        return _read_successful_response(exchange, path).connection
+        return self._read_successful_response(exchange, path).connection
 
     def _request_json(
         self, method: str, path: str, query: dict[str, Any], body: Any, headers: Mapping[str, str] | None = None
@@ -153,6 +150,9 @@ class DaemonClient:
 
     def _send(self, method: str, target: str, headers: Mapping[str, str], body: Body = None) -> HttpExchange:
         """Send a request on a new connection. `target` is a path with its query."""
+        if method != "GET" and target.startswith(_SHOAL_PATH_PREFIX):
+            self._check_release_before_change()
+
         defaults = {"Host": self._endpoint.authority, "User-Agent": USER_AGENT, "Connection": "close"}
         headers = {**defaults, **self._endpoint.auth_headers, **headers}
         target = quote(self._prefix + target, safe=string.punctuation)
@@ -165,19 +165,34 @@ class DaemonClient:
             raise
         return exchange
 
+    def _read_successful_response(self, exchange: HttpExchange, path: str) -> DaemonResponse:
+        """Return the response, or close the connection and raise CliError."""
+        try:
+            response = exchange.read_response()
+            self._server = response.headers.get("server", "")
+            if path.startswith(_SHOAL_PATH_PREFIX):
+                _check_release(self._server)
+            _check_status(response, path)
+        except BaseException:
+            exchange.connection.close()
+            raise
+        if exchange.send_error is not None:
+            response.close()
+            raise exchange.send_error
+        return response
 
-def _read_successful_response(exchange: HttpExchange, path: str) -> DaemonResponse:
-    """Return the response, or close the connection and raise ApiError or ConnectError."""
-    try:
-        response = exchange.read_response()
-        _check_status(response, path)
-    except BaseException:
-        exchange.connection.close()
-        raise
-    if exchange.send_error is not None:
-        response.close()
-        raise exchange.send_error
-    return response
+    def _check_release_before_change(self) -> None:
+        """Check the release first, because an unsupported one could ignore a part of the request and carry out the rest."""
+        if self._server is None:
+            with suppress(ApiError):  # an error response has the header too
+                self.stream("GET", "/_ping").close()
+        _check_release(self._server or "")
+
+
+def _check_release(server_header: str) -> None:
+    product, _, version = server_header.partition("/")
+    if product == "Shoal" and is_unsupported_version(version):
+        raise CliError(describe_unsupported_release("the daemon's node"))
 
 
 def _check_status(response: DaemonResponse, path: str) -> None:
@@ -185,6 +200,6 @@ def _check_status(response: DaemonResponse, path: str) -> None:
     try:
         response.raise_for_status()
     except ApiError as error:
-        if error.code == ErrorCode.UNKNOWN_ENDPOINT and path.startswith("/shoal/"):
+        if error.code == ErrorCode.UNKNOWN_ENDPOINT and path.startswith(_SHOAL_PATH_PREFIX):
             raise ApiError(error.status, UNKNOWN_ENDPOINT_MESSAGE, code=error.code) from None
         raise

@@ -13,12 +13,12 @@ import aiohttp
 from yarl import URL
 
 from cli.api.address import Endpoint
-from cli.api.client import USER_AGENT
 from cli.api.connection import CONNECT_TIMEOUT, tls_context
 from cli.api.errors import ConnectError
 from cli.dashboard.ssh_connector import SshConnector
 from common.net.internal_http import create_internal_session
 from common.text.addresses import bracket_ipv6
+from common.version import USER_AGENT
 
 PING_TIMEOUT = 5.0  # seconds
 

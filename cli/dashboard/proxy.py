@@ -13,13 +13,13 @@ import aiohttp
 from aiohttp import WSMsgType, web
 
 from cli.api.address import Endpoint
-from cli.api.client import USER_AGENT
 from cli.dashboard.daemon_link import DaemonLink, Delivery
 from cli.dashboard.failover import ManagerFailover, SelectEndpoint
 from common.api import http
 from common.api.relay import forwardable_headers, relay_response
 from common.auth.tickets import WRITE_TICKET_HEADER
 from common.errors import Unavailable, error_from_status
+from common.version import USER_AGENT
 
 _READ_METHODS = ("GET", "HEAD")
 # These are never forwarded to the daemon.

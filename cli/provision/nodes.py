@@ -14,6 +14,7 @@ from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from common.protocol.node_access import SSH_ADDRESS_LABEL
 from common.reasons import ErrorCode
+from common.version import extract_shoal_version
 
 _MAX_UPDATE_ATTEMPTS = 10
 
@@ -78,7 +79,7 @@ def parse_node(node: dict[str, Any]) -> ClusterNode:
         role=node["Spec"]["Role"],
         availability=node["Spec"].get("Availability", "active"),
         is_ready=node["Status"]["State"] == "ready",
-        version=parse_shoal_version((description.get("Engine") or {}).get("EngineVersion", "")),
+        version=extract_shoal_version((description.get("Engine") or {}).get("EngineVersion", "")),
         ssh_address=(node["Spec"].get("Labels") or {}).get(SSH_ADDRESS_LABEL, ""),
         peer_address=description.get("Peers", ""),
         manager_address=manager.get("Addr", ""),
@@ -110,9 +111,3 @@ def delete_node(client: DaemonClient, node_id: str) -> None:
     except ApiError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
-
-
-def parse_shoal_version(engine_version: str) -> str:
-    if engine_version and "+shoal." not in engine_version:
-        return "0.1.0"  # it reported only the version of Docker Engine
-    return engine_version.rpartition("+shoal.")[2]

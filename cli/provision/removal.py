@@ -25,13 +25,10 @@ from common.protocol.node_access import SSH_ADDRESS_LABEL
 
 if TYPE_CHECKING:
     from common.responses.nodes import ImageWaitJson, NodeDataJson
-    from common.responses.registry import RegistryUsageJson
     from common.responses.volumes import ClusterVolumeJson
 
 _NODE_DATA_PATH = "shoal/v1/cluster/node-data"
 _VOLUMES_PATH = "/shoal/v1/cluster/volumes"
-_REGISTRY_USAGE_PATH = "/shoal/v1/registry/usage"
-_IDLE_POLLS = 3  # an earlier release assigns blobs shortly after a node is deleted
 PULL_FAILURE_TIMEOUT = 35.0  # seconds for which a pull may keep failing; a node tries five times
 _STOPPED_STATES = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 
@@ -55,10 +52,10 @@ class NodeRemoval:
 
 
 class NodeData(NamedTuple):
-    """Describes what only one node has. `unique_blobs` is None if the manager's release does not count them."""
+    """Describes what only one node has."""
 
     warnings: list[str]
-    unique_blobs: int | None
+    unique_blobs: int
     syncing_targets: list[str]
     moving_volumes: list[str]
     image_waits: list[ImageWaitJson]
@@ -123,15 +120,15 @@ def check_quorum(removals: Sequence[NodeRemoval], nodes: Sequence[ClusterNode]) 
 
 
 def fetch_node_data(manager: DaemonClient, node_id: str, *, images: bool = True, drain: Sequence[str] = ()) -> NodeData:
-    """Return the node's data as it will be once the nodes in `drain` are drained. Managers before 0.5.0 report it as it is."""
+    """Return the node's data as it will be once the nodes in `drain` are drained."""
     response: NodeDataJson = manager.get(object_path(_NODE_DATA_PATH, node_id), images=str(int(images)), drain=[*drain])
     return NodeData(
         response["Warnings"],
-        response.get("UniqueBlobs"),
-        response.get("SyncingTargets", []),
-        response.get("MovingVolumes", []),
-        response.get("ImageWaits", []),
-        response.get("PlatformStops", []),
+        response["UniqueBlobs"],
+        response["SyncingTargets"],
+        response["MovingVolumes"],
+        response["ImageWaits"],
+        response["PlatformStops"],
     )
 
 
@@ -210,21 +207,13 @@ def drain_node(manager: DaemonClient, removal: NodeRemoval, report: Report, *, f
 
 def wait_for_registry_blobs(manager: DaemonClient, removal: NodeRemoval, report: Report) -> None:
     """Wait without a time limit until other nodes have this node's blobs, or until that has become impossible."""
-    idle_polls = 0
 
     def is_finished() -> bool:
-        nonlocal idle_polls
         ready = {node.id: node for node in list_nodes(manager) if node.is_ready}
         receivers = {node.id for node in ready.values() if node.availability == "active"}
         if removal.node.id not in ready or not receivers:
             return True
-        if (count := fetch_node_data(manager, removal.node.id).unique_blobs) is not None:
-            return count == 0
-
-        usage: RegistryUsageJson = manager.get(_REGISTRY_USAGE_PATH)
-        is_copying = any(node["waiting"] for node in usage["nodes"] if node["id"] in receivers)
-        idle_polls = 0 if is_copying else idle_polls + 1
-        return idle_polls >= _IDLE_POLLS
+        return fetch_node_data(manager, removal.node.id).unique_blobs == 0
 
     what = "registry images to be copied to other nodes (see `shoal registry df`)"
     wait_until(is_finished, what, report, timeout=float("inf"))

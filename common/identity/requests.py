@@ -27,7 +27,7 @@ ROOTS_PATH, JOIN_PATH, RENEW_PATH, RENEW_EXPIRED_PATH, LOCKED_CERTIFICATE_PATH =
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Requests a first certificate. `features` is as in NodeDescription.
+    """Requests a first certificate. `version` is that of Shoal, and `features` is as in NodeDescription.
 
     With `wants_store_check`, a node that would become a manager on etcd gets a StoreCheckResponse instead, and does not join yet.
     """
@@ -38,6 +38,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     availability: str = "active"
     features: tuple[str, ...] = msgspec.field(name="knows", default=("domainname", "users"))
     wants_store_check: bool = False
+    version: str = ""  # not sent up to 0.8.0
 
 
 class StoreCheckResponse(msgspec.Struct, frozen=True):

@@ -19,9 +19,8 @@ from yarl import URL
 from common.net.local_guard import LocalAddressGuard
 from common.net.proxy_env import proxy_for_url
 from common.net.tls_trust import system_tls_client_context
-from common.version import VERSION
+from common.version import USER_AGENT
 
-USER_AGENT = f"shoal/{VERSION}"
 CONNECT_TIMEOUT = 30.0  # seconds, including the TLS handshake
 READ_TIMEOUT = 60.0  # seconds without data from the server
 MAX_RESPONSE_BYTES = 1 << 20  # for API responses that are read into memory

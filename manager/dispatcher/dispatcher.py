@@ -17,6 +17,7 @@ from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalE
 from common.identity.tls import LOCKED_ROLE, PeerIdentity
 from common.model import Node, Secret, Service, Task
 from common.protocol import wire
+from common.version import describe_unsupported_release, extract_shoal_version, is_unsupported_version
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.dispatcher import manager_routes
 from manager.dispatcher.debounce import AssignmentDebouncer
@@ -51,7 +52,6 @@ from manager.dispatcher.usage.points import UsagePoint, resample_points
 from manager.dispatcher.usage.recorder import UsageRecorder
 from manager.dispatcher.volume_states import VolumeStateWriter
 from manager.store.base import ObjectChange, Store
-from manager.validation.version_skew import check_release_supported
 
 SESSION_PATH = "/shoal/v1/session"
 HELLO_TIMEOUT = 10.0  # seconds
@@ -385,8 +385,8 @@ class Dispatcher:
         if peer is not None and peer.node_id != hello.node_id:
             raise Forbidden(f"certificate belongs to node {peer.node_id}, not {hello.node_id}")
         check_node_description_size(hello.description)
-        if hello.description.engine.engine_version:
-            check_release_supported(hello.description.hostname, hello.description.features)
+        if is_unsupported_version(extract_shoal_version(hello.description.engine.engine_version)):
+            raise Conflict(describe_unsupported_release(f"node {hello.description.hostname}"))
         await self._check_can_serve(hello.node_id)
         return hello
 

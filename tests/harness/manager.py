@@ -14,9 +14,9 @@ from common.identity import NodeIdentity, NodeSecretKeys, requests
 from common.identity.requests import CertificateResponse, JoinRequest
 from common.identity.tls import NodeTlsContexts, PeerIdentity
 from common.model import Cluster, Node, NodeSpec
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import CAConfig, JoinTokens, ManagerStatus
 from common.protocol import attachment_api
+from common.version import VERSION
 from manager.api.networks.attachments import NetworkAttachmentsApi
 from manager.api.server import add_daemon_token, create_peer_app, serve_peers
 from manager.auth.ca.authority import initialize_ca, issue_certificate, unseal_root_key
@@ -69,7 +69,7 @@ class Manager:
         key, csr = requests.generate_key_and_csr()
         root = await requests.fetch_root_certificate(self.address, token)
         response = await requests.request_join(
-            self.address, root, JoinRequest(token=token, csr=csr, **{"features": (*SUPPORTED_FEATURES,), **fields})
+            self.address, root, JoinRequest(token=token, csr=csr, **{"version": VERSION, **fields})
         )
         return identity_of(response, key)
 

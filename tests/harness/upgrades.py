@@ -68,10 +68,10 @@ def build_previous_wheel(directory: Path) -> Path:
     return next(directory.glob("shoal-*.whl"))
 
 
-def write_previous_client(laptop: Laptop, commit: str = PREVIOUS_RELEASE) -> list[str]:
-    """Return the command that runs the client of a release."""
-    source = laptop.directory.with_name(f"client-{commit}")
-    extract_release(commit, source)
+def write_previous_client(laptop: Laptop) -> list[str]:
+    """Return the command that runs the client of the previous release."""
+    source = laptop.directory.with_name(f"client-{PREVIOUS_RELEASE}")
+    extract_release(PREVIOUS_RELEASE, source)
     return laptop.command(f"PYTHONPATH={source}", sys.executable, "-m", "shoal")
 
 

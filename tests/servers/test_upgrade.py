@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from common.version import OLDEST_SUPPORTED_VERSION
 from examples.lab.host import Host
 from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api, service_containers
 from tests.harness.load import load
-from tests.harness.release import PREVIOUS_RELEASE
 from tests.harness.servers import Servers, bare_servers
 from tests.harness.upgrades import (
     MANUAL_INSTALL_SCRIPT,
@@ -178,18 +178,17 @@ def test_upgrade_with_a_reverted_node_fails_no_request() -> None:
         assert {*reverted.docker("config", "ls", "--format", "{{.Name}}").split()} == {leader.name, upgraded.name}
 
 
-def test_downgrade_one_release_at_a_time_fails_no_request() -> None:
+def test_downgrade_to_the_previous_release_fails_no_request() -> None:
     with bare_servers(1) as servers:
         [host] = servers.hosts
         create = [*servers.laptop.shoal_command(), "cluster", "create", servers.address(host)]
         subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
 
         with undisturbed_service(servers):
-            for commit in (PREVIOUS_RELEASE, "8e72853b", "e7cec61f", "4744f510", "bd34eae9"):
-                code, _ = run_upgrade(write_previous_client(servers.laptop, commit), "--allow-downgrade")
-                assert code == 0
+            code, _ = run_upgrade(write_previous_client(servers.laptop), "--allow-downgrade")
+            assert code == 0
 
-        assert "shoal.0.3.0" in host.docker("node", "ls")
+        assert f"shoal.{OLDEST_SUPPORTED_VERSION}" in host.docker("node", "ls")
 
 
 def test_create_shows_the_error_of_a_crashing_daemon_and_can_be_repeated() -> None:

@@ -20,7 +20,7 @@ from common.identity import NodeIdentity, NodeSecretKeys
 from common.identity.csr import generate_key_and_csr
 from common.identity.identity import new_encryption_key, standalone_identity
 from common.identity.requests import CertificateResponse, JoinRequest, StoreCheckRequired
-from common.model.feature_gates import SUPPORTED_FEATURES
+from common.model.node_features import FEATURES_FOR_0_8_MANAGERS
 from common.net.local_addresses import routed_host_subnets
 from common.net.store_api import MIGRATE_PATH, STORE_LOCATION_PATH, StoreLocation
 from common.protocol import cluster_backup
@@ -28,6 +28,7 @@ from common.protocol.node_data import LEAVE_WARNINGS_PATH, NO_MANAGER_WARNING, D
 from common.settings import DaemonSettings
 from common.specs.subnet_warnings import describe_overlap
 from common.text.addresses import join_host_port
+from common.version import VERSION
 from worker.host import host
 from worker.membership import addresses, certificates
 from worker.membership.address_check import list_host_addresses, with_advertise_address
@@ -233,7 +234,12 @@ class SwarmLifecycle:
     ) -> tuple[NodeIdentity, CertificateResponse]:
         key, csr = await asyncio.to_thread(generate_key_and_csr)
         request = JoinRequest(
-            token=token, csr=csr, hostname=host.hostname(), availability=availability, features=(*SUPPORTED_FEATURES,)
+            token=token,
+            csr=csr,
+            hostname=host.hostname(),
+            availability=availability,
+            features=FEATURES_FOR_0_8_MANAGERS,
+            version=VERSION,
         )
         try:
             return await certificates.join_cluster(remotes, token, replace(request, wants_store_check=True), key, addrs)

@@ -13,7 +13,7 @@ from cli.provision.remote import RemoteHost
 BACKUP_DIR = "/opt/shoal/backups"
 _API_TIMEOUT = 30.0  # seconds without a response
 _SESSION_METRIC = b"\nshoal_worker_session_up 1"
-# Replaces `shoal system dial-stdio`, which older releases lack and which a broken release may fail to run.
+# Replaces `shoal system dial-stdio`, which a broken release may fail to run.
 _RELAY_SCRIPT = """
 import os, socket, sys, threading
 daemon = socket.socket(socket.AF_UNIX)

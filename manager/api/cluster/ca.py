@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.auth import caller
 from common.auth.caller import Caller
-from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
+from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, Unavailable
 from common.identity.certificate import Certificate
 from common.identity.requests import (
     JOIN_PATH,
@@ -33,6 +33,8 @@ from common.identity.requests import (
 from common.identity.tls import LOCKED_ROLE, PeerIdentity
 from common.ids import random_object_id
 from common.model import Cluster, Node, NodeDescription, NodeSpec
+from common.model.node_features import FEATURES_FOR_0_8_MANAGERS
+from common.version import describe_unsupported_release, is_unsupported_version
 from manager.api.base import Endpoints
 from manager.auth.ca.authority import issue_certificate, issuing_root_ca
 from manager.auth.ca.authorizer import PEER_KEY
@@ -43,7 +45,6 @@ from manager.scheduling.allocator.networks import subnets_with_networks
 from manager.state.access import audit
 from manager.state.lookup import manager_addresses
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_new_manager_features, check_new_node_features
 
 RENEWAL_GRACE_PERIOD = timedelta(days=30)  # after this, a connected node must itself hold the expired certificate
 RENEWAL_COMMIT_TIMEOUT = 3.0  # seconds a renewal waits for its commit
@@ -75,11 +76,9 @@ class NodeCertificateApi(Endpoints):
             )
         if body.availability not in ("active", "pause", "drain"):
             raise InvalidArgument(f"invalid Availability: {body.availability!r}: use active, pause or drain")
-        check_new_node_features(self._context.store.view(), body.hostname, body.features)
-        if role == "manager":
-            check_new_manager_features(self._context.store.view(), f"node {body.hostname}", body.features)
-            if body.wants_store_check and self._context.store_location.is_etcd:
-                return http.json_response(StoreCheckResponse(self._context.store_location))
+        _check_joining_release(body)
+        if role == "manager" and body.wants_store_check and self._context.store_location.is_etcd:
+            return http.json_response(StoreCheckResponse(self._context.store_location))
         spec = NodeSpec(role=role, availability=body.availability)
         description = NodeDescription(hostname=body.hostname)
         node = Node(id=random_object_id(), spec=spec, description=description, was_manager=role == "manager")
@@ -88,7 +87,6 @@ class NodeCertificateApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             if role_for_join_token(body.token, build_join_tokens(_cluster_with_ca(view), self._context.vault)) != role:
                 raise Forbidden("the join token has been rotated: get the new one with `shoal swarm join-token`")
-            check_new_node_features(view, body.hostname, body.features)  # the settings may have changed meanwhile
             return [PutObject(replace(node, certified_until=_certificate_expiry(response)))], None
 
         audit.set_audit_action("join by a token")
@@ -236,3 +234,10 @@ def _check_grace_period(node: Node, certified_role: str, not_after: float) -> No
             f"node {node.id} has been promoted, but its worker certificate expired {overdue.days} days ago: run "
             f"`shoal node demote {node.id}` on a manager, and promote the node again once it is ready"
         )
+
+
+def _check_joining_release(body: JoinRequest) -> None:
+    """Raise Conflict if the node is too old. Of the releases that send no version, only 0.8.0 has all of the features."""
+    lacks_features = not body.version and not {*FEATURES_FOR_0_8_MANAGERS} <= {*body.features}
+    if lacks_features or is_unsupported_version(body.version):
+        raise Conflict(describe_unsupported_release(f"node {body.hostname}"))

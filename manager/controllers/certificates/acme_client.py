@@ -25,8 +25,8 @@ from common.errors import InvalidArgument
 from common.identity.x509_utils import load_certificate, private_key_to_pem
 from common.model.web import DNS_01, HTTP_01
 from common.net.error_messages import describe_request_error
-from common.net.outbound import USER_AGENT
 from common.net.outbound_adapter import configure_requests_session
+from common.version import USER_AGENT
 from manager.controllers.certificates.account import AcmeAccount, AcmeError, AcmeUnreachableError, DnsChallenge
 
 VALIDATION_TIMEOUT = timedelta(minutes=3)  # for all hostnames of an order

@@ -22,11 +22,12 @@ from common.identity.tls import LOCKED_ROLE, SERVER_NAME, NodeTlsContexts, PeerI
 from common.identity.token import make_join_token
 from common.identity.trust import read_certificate_expiry, tls_info
 from common.ids import random_object_id
-from common.model import Node, NodeDescription, NodeSpec, StackSpec, StackVariables
-from common.model.feature_gates import BASELINE_FEATURES
+from common.model import Node, NodeDescription, NodeSpec
 from common.model.node import CAConfig, ManagerStatus, NodeStatus
+from common.model.node_features import FEATURES_FOR_0_8_MANAGERS
 from common.protocol import attachment_api
 from common.protocol.users_api import SERVER_OU
+from common.version import VERSION
 from examples.lab.processes import load_factor
 from manager.api.cluster import ca
 from manager.api.cluster.ca import NodeCertificateApi
@@ -95,18 +96,11 @@ async def test_a_wrong_token_is_refused(server: Manager) -> None:
 
 @pytest.mark.parametrize("role", ["worker", "manager"])
 async def test_unsupported_release_cannot_join(server: Manager, role: str) -> None:
-    with pytest.raises(Conflict, match=r"node old is older than Shoal 0\.2\.0: upgrade it"):
-        await server.join(role, hostname="old", features=BASELINE_FEATURES[:-1])
+    for release in ({"version": "0.7.0"}, {"version": "", "features": FEATURES_FOR_0_8_MANAGERS[:-1]}):
+        with pytest.raises(Conflict, match=r"node old is older than Shoal 0\.8\.0: upgrade it"):
+            await server.join(role, hostname="old", **release)
     assert server.store.view().count(Node) == 1
-    assert (await server.join(role, features=BASELINE_FEATURES)).role == role
-
-
-async def test_older_manager_cannot_join_cluster_that_uses_newer_features(server: Manager) -> None:
-    await server.put(StackVariables(id="v", spec=StackSpec(name="shop")))
-    with pytest.raises(Conflict, match="node old runs an older release that does not support stored variables"):
-        await server.join("manager", hostname="old", features=BASELINE_FEATURES)
-    assert (await server.join("worker", hostname="old", features=BASELINE_FEATURES)).role == "worker"
-    assert (await server.join("manager", hostname="new")).role == "manager"
+    assert (await server.join(role, version="", features=FEATURES_FOR_0_8_MANAGERS)).role == role
 
 
 async def test_token_for_another_root_fails_fingerprint_check(server: Manager) -> None:
@@ -147,7 +141,7 @@ async def test_invalid_join_request_creates_no_node(
     server: Manager, fields: dict[str, str], kind: type[ShoalError]
 ) -> None:
     before = server.store.view().count(Node)
-    request = JoinRequest(token=server.tokens.worker, features=BASELINE_FEATURES, **fields)
+    request = JoinRequest(token=server.tokens.worker, version=VERSION, **fields)
     with pytest.raises(kind):
         await requests.request_join(server.address, server.identity.roots, request)
     assert server.store.view().count(Node) == before

@@ -5,19 +5,18 @@ import re
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
 
 from cli.api.client import DaemonClient
+from cli.api.errors import CliError
 from cli.endpoint import parse_daemon_address
 from cli.provision.nodes import gather_cluster_facts
 from cli.provision.versions import check_cluster_release
 from common.version import describe_unsupported_release
 from examples.lab.host import REPO
 from examples.lab.layout import LabError
-from tests.harness.file_watch import running_watch, write_project_file
 from tests.harness.images import archive, busybox_archive, busybox_layer, layer
 from tests.harness.lab import call_host_api, service_containers, tasks_on
 from tests.harness.release import PREVIOUS_RELEASE, VersionedHost, VersionedLab, booted_lab
@@ -27,13 +26,14 @@ from tests.harness.sites import Site
 pytestmark = pytest.mark.slow
 
 
+UNSUPPORTED_RELEASE = "7591a162"  # 0.7.0
 SERVE = ("sh", "-c", "echo started on $NODE; mkdir -p /www; echo $NODE >/www/index.html; exec httpd -f -p 80 -h /www")
 VOLUMES = "/shoal/v1/cluster/volumes"
 
 
-def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost], release: str = PREVIOUS_RELEASE) -> None:
+def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost]) -> None:
     for host in old_hosts:
-        host.install(release)
+        host.install(PREVIOUS_RELEASE)
     for host in lab.hosts:
         host.start()  # one at a time, so that the release is compiled only once
     lab.load(busybox_archive())
@@ -133,40 +133,6 @@ def test_service_spec_secret_and_config_reach_every_node(lab: VersionedLab) -> N
         lab.cluster.until(partial(has_task_with_variable, host, "spec", "V=2"), f"the task on {host.name} is updated")
     follower.docker("service", "rm", "spec")
     lab.cluster.until(lambda: not any(service_containers(host, "spec") for host in lab.hosts), "all tasks are removed")
-
-
-WATCHED_PROJECT = """
-name: watched
-services:
-  web:
-    image: busybox
-    pull_policy: never
-    command: sh -c 'echo stored >/data/page; mkdir /app; ln -s /data /app/storage; exec sleep 9999'
-    stop_signal: SIGKILL
-    volumes: ["data:/data"]
-    develop: {watch: [{action: sync, path: ./src, target: /app}]}
-volumes: {data: {}}
-"""
-
-
-def test_remote_watch_warns_about_the_mounts_that_an_old_node_cannot_restore() -> None:
-    # Lab hosts have their own /dev/shm.
-    with booted_lab(managers=1, workers=0) as lab, TemporaryDirectory(dir="/dev/shm") as name:
-        [node] = lab.hosts
-        start_cluster(lab, [node], "4744f510")  # 0.4.0
-        directory = Path(name)
-        write_project_file(directory, "compose.yaml", WATCHED_PROJECT)
-        write_project_file(directory, "src/storage/page", "local")
-        with running_watch(node.url, directory, "watch") as read_output:
-            lab.cluster.until_running("watched_web", 1)
-            write_project_file(directory, "src/code", "draft")
-            lab.cluster.until(lambda: "1 file synced" in read_output(), "the container's own file is synced")
-            assert "cannot restore the mount" not in read_output()
-            write_project_file(directory, "src/storage/page", "draft")
-            lab.cluster.until(lambda: read_output().count("1 file synced") == 2, "the mounted file is synced")
-            assert "cannot restore the mount at /data" in read_output()
-
-        assert run_in_task(node, "watched_web", "cat", "/data/page", "/app/code") == "draftdraft"
 
 
 def test_network_doctor_finds_no_difference_between_versions(lab: VersionedLab) -> None:
@@ -329,23 +295,53 @@ def test_in_place_upgrade_keeps_containers_running() -> None:
         assert host.docker("wait", "standalone") == "137\n"
 
 
-@pytest.mark.parametrize(("release", "is_refused"), [("796f150c", True), (PREVIOUS_RELEASE, False)])
-def test_cluster_add_refuses_only_managers_of_an_unsupported_release(release: str, is_refused: bool) -> None:
+def test_current_client_operates_the_previous_release(tmp_path: Path) -> None:
     with booted_lab(managers=1, workers=0) as lab:
-        [manager] = lab.hosts
-        start_cluster(lab, [manager], release)
-        cluster = gather_cluster_facts(DaemonClient(parse_daemon_address(manager.url)))
+        [host] = lab.hosts
+        start_cluster(lab, [host])
+        site = Site(host, "site", 8090, tmp_path)
+        for version, client in (("v1", site.old_client), ("v2", site.new_client)):
+            site.write_release(version, script=f"echo started {version}; exec httpd -f -h /www")
+            client.up()
 
-    errors = [finding.text for finding in check_cluster_release(cluster)]
-    assert errors == ([describe_unsupported_release(f"manager {manager.name}")] if is_refused else [])
+        assert "site" in site.new_client.shoal("status")
+        assert "started v2" in site.new_client.compose("logs")
+        assert "Traceback" not in site.new_client.try_shoal("doctor").stderr
+        site.new_client.shoal("rollback")
+        assert site.fetch_page() == "v1"
+        assert [*check_cluster_release(gather_cluster_facts(DaemonClient(parse_daemon_address(host.url))))] == []
 
 
-def test_node_that_cannot_read_the_files_of_a_backup_is_named() -> None:
-    with booted_lab(managers=1, workers=1) as lab:
-        manager, worker = lab.hosts
-        start_cluster(lab, [worker], "7591a162")  # 0.7.0
-        manager.shoal("volume", "create", "data")
-        manager.shoal("volume", "target", "add", "spare", "/var/lib/spare")
-        for command in (("files", "data"), ("download", "data", "note", "-")):
-            with pytest.raises(LabError, match=f"node {worker.name} runs an older version of Shoal: upgrade it first"):
-                manager.shoal("volume", *command, "--from", "spare", "--on", worker.name)
+def test_node_of_an_unsupported_release_is_refused_until_it_has_gone_through_the_previous_one() -> None:
+    with booted_lab(managers=1, workers=2) as lab:
+        manager, worker, newcomer = lab.hosts
+        manager.install(PREVIOUS_RELEASE)
+        for host in (worker, newcomer):
+            host.install(UNSUPPORTED_RELEASE)
+        for host in lab.hosts:
+            host.start()
+        manager.docker("swarm", "init", "--advertise-addr", manager.ip)
+        join = ("swarm", "join", "--token", manager.docker("swarm", "join-token", "-q", "worker").strip(), manager.ip)
+        worker.docker(*join)
+        lab.cluster.until(lambda: "shoal.0.7.0" in manager.docker("node", "ls"), "the worker reports its version")
+
+        client = DaemonClient(parse_daemon_address(manager.url))
+        refusal = describe_unsupported_release(f"worker {worker.name}")
+        assert [finding.text for finding in check_cluster_release(gather_cluster_facts(client))] == [refusal]
+        with pytest.raises(CliError, match="one minor version at a time"):
+            DaemonClient(parse_daemon_address(worker.url)).get("/shoal/v1/volumes/targets")
+
+        manager.install_current()
+        manager.stop()
+        manager.start()
+        refusal = describe_unsupported_release(f"node {worker.name}")
+        lab.cluster.until(lambda: refusal in worker.log.read_text(), "the worker's session is refused")
+        with pytest.raises(LabError, match=describe_unsupported_release(f"node {newcomer.name}")):
+            newcomer.docker(*join)
+
+        for host in (worker, newcomer):
+            host.stop()
+            host.install(PREVIOUS_RELEASE)
+            host.start()
+        newcomer.docker(*join)
+        lab.cluster.until_ready()

@@ -1,4 +1,4 @@
-"""A daemon of version 0.2.0 is upgraded in the middle of failed deploys. Each daemon also serves the other version's client."""
+"""A daemon of the previous release is upgraded in the middle of failed deploys. Each daemon also serves the other version's client."""
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -10,13 +10,11 @@ import pytest
 from examples.lab.host import Host
 from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api, service_containers
-from tests.harness.release import booted_lab
+from tests.harness.release import PREVIOUS_RELEASE, booted_lab
 from tests.harness.sites import Site
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
-
-RELEASE = "457761a4"  # 0.2.0, whose revisions have no progress records
 
 
 def run_concurrently(*steps: Callable[[], None]) -> None:
@@ -33,7 +31,7 @@ def fail_migration(shop: Site) -> None:
     shop.write_release("v2", migration="false")
     assert shop.old_client.try_shoal("up", "--wait").returncode == 1
     shop.wait_for_history("succeeded", "failed")
-    shop.wait_for_update("updating")
+    shop.wait_for_update("rollback_completed")
 
 
 def start_failing_update(host: Host, blog: Site) -> None:
@@ -98,15 +96,15 @@ def check_recovery(site: Site, cause: str, migration: str = "") -> None:
 def test_failed_deploys_are_rolled_back_after_an_upgrade(tmp_path: Path) -> None:
     with booted_lab(managers=1, workers=0) as lab:
         [host] = lab.hosts
-        host.install(RELEASE)
+        host.install(PREVIOUS_RELEASE)
         host.start()
         lab.load(busybox_archive())
         lab.cluster.form()
         lab.cluster.ask("swarm", "update", "--dispatcher-heartbeat", "120s", timeout=60)  # tolerates a busy machine
 
-        shop = Site(host, "shop", 8081, tmp_path, RELEASE)
-        blog = Site(host, "blog", 8082, tmp_path, RELEASE)
-        wiki = Site(host, "wiki", 8083, tmp_path, RELEASE)
+        shop = Site(host, "shop", 8081, tmp_path)
+        blog = Site(host, "blog", 8082, tmp_path)
+        wiki = Site(host, "wiki", 8083, tmp_path)
         run_concurrently(
             partial(fail_migration, shop),
             partial(start_failing_update, host, blog),

@@ -17,7 +17,8 @@ from tests.projects.project import Project, Target
 pytestmark = pytest.mark.slow
 
 RELEASE = "796f150c"  # has neither project volumes nor stored pins
-INTERMEDIATE_RELEASE = "bd34eae9"  # 0.3.0, the last one that adopts its containers
+# 0.3.0 is the last release that adopts its containers. 0.8.0 can replace a running 0.3.0.
+INTERMEDIATE_RELEASES = ("bd34eae9", "ead2a403")
 IDLE = "image: busybox, pull_policy: never, command: sleep 9999, stop_signal: SIGKILL, restart: always"
 COMPOSE = f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}, web: {{{IDLE}}}}}"
 
@@ -43,17 +44,18 @@ def test_data_in_a_project_directory_survives_the_upgrade() -> None:
         old_client.shoal("up", "-d")
         project.exec("db", "echo precious >/data/row")
         tasks = [project.running_task(service)["ID"] for service in ("db", "web")]
-        assert "run `shoal cluster upgrade` first" in project.try_shoal("up", "-d").stderr
+        assert "one minor version at a time" in project.try_shoal("up", "-d").stderr
 
         node = project.host_of("db")
         assert_upgrade_is_refused(node, "setup")
         node.stop()
         assert_upgrade_is_refused(node)  # the containers are still running
-        for host in lab.hosts:
-            host.stop()
-            host.install(INTERMEDIATE_RELEASE)
-            host.start()
-        lab.cluster.until_ready()
+        for release in INTERMEDIATE_RELEASES:
+            for host in lab.hosts:
+                host.stop()
+                host.install(release)
+                host.start()
+            lab.cluster.until_ready()
 
         for host in lab.hosts:
             host.install_current()

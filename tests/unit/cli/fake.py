@@ -9,7 +9,10 @@ from pathlib import Path
 
 
 class FakeDaemon:
-    """Serves `responses`, a map of "GET /path" (without the query) to raw response bytes, and records each request in `requests`."""
+    """Serves `responses`, a map of "GET /path" (without the query) to raw response bytes, and records the requests in `requests`.
+
+    Pings are not recorded.
+    """
 
     def __init__(self, path: Path, answers: Mapping[str, bytes]) -> None:
         self.url = f"unix://{path}"
@@ -45,7 +48,8 @@ class FakeDaemon:
             if "transfer-encoding" in headers
             else reader.read(int(headers.get("content-length", 0)))
         )
-        self.requests.append((line, body))
+        if not line.endswith("/_ping"):
+            self.requests.append((line, body))
         response = self.responses.get(line.partition("?")[0], error_response(404, "page not found"))
         with suppress(
             OSError

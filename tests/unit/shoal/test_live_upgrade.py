@@ -1,14 +1,12 @@
 """Tests which running daemons this release refuses to replace."""
 
 import json
-import re
 from pathlib import Path
 
 import pytest
 
 from common.errors import Conflict
 from common.settings import DaemonSettings
-from common.version import OLDEST_SUPPORTED_VERSION
 from shoal.directory_lock import ROOT_MODE, lock_directory
 from shoal.live_upgrade import check_live_upgrade
 
@@ -20,7 +18,7 @@ def stored_node(root: Path, version: str | None) -> DaemonSettings:
     return DaemonSettings(root=root, state=root / "state")
 
 
-@pytest.mark.parametrize("version", [None, "0.1.0", "0.2.0.dev0"])
+@pytest.mark.parametrize("version", [None, "0.1.0", "0.7.0", "0.8.0.dev0"])
 def test_unsupported_release_is_refused_only_while_it_runs(tmp_path: Path, version: str | None) -> None:
     settings = stored_node(tmp_path, version)
     with lock_directory("root", tmp_path, ROOT_MODE), pytest.raises(Conflict, match="one minor version at a time"):
@@ -28,14 +26,7 @@ def test_unsupported_release_is_refused_only_while_it_runs(tmp_path: Path, versi
     check_live_upgrade(settings)
 
 
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0.dev1", "0.10.0", "1.0.0"])
+@pytest.mark.parametrize("version", ["0.8.0", "0.9.0.dev1", "0.10.0", "1.0.0"])
 def test_supported_release_is_replaced_while_it_runs(tmp_path: Path, version: str) -> None:
     with lock_directory("root", tmp_path, ROOT_MODE):
         check_live_upgrade(stored_node(tmp_path, version))
-
-
-def test_manual_names_the_commit_of_the_release_that_the_refusal_advises() -> None:
-    repository = Path(__file__).parents[3]
-    page = (repository / "docs/older-versions.md").read_text()
-    [commit] = re.findall(rf"`(\w+)` \({re.escape(OLDEST_SUPPORTED_VERSION)}\)", page)
-    assert (repository / "tests/unit/formats/releases" / commit).is_dir()

@@ -6,8 +6,8 @@ import os
 from functools import cache
 
 from common.model import NodeDescription
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import EngineDescription, NodeResources, Plugin
+from common.model.node_features import FEATURES_FOR_0_8_MANAGERS
 from common.model.shared import Platform
 from common.net.local_addresses import routed_host_subnets
 from common.settings import DaemonSettings
@@ -44,7 +44,7 @@ def describe_local_node(settings: DaemonSettings) -> NodeDescription:
         # With another root, even the installed daemon has always served the automatic routes, on which clients may rely.
         is_server=not settings.dev and not settings.instance_suffix and is_server(),
         is_development=settings.dev,
-        features=SUPPORTED_FEATURES,
+        features=[*FEATURES_FOR_0_8_MANAGERS],
         exposes_all_containers=settings.managers_reach == "all",
         has_docker=not settings.instance_suffix and _has_docker(),
     )

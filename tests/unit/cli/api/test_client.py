@@ -21,6 +21,28 @@ def test_json_request_and_response(tmp_path: Path) -> None:
         assert fake.requests == [("POST /v1.44/x?flag=1&many=a&many=b", b'{"a":1}')]
 
 
+def answer_as(server: str) -> dict[str, bytes]:
+    response = json_response({}, headers=f"Server: {server}\r\n")
+    return dict.fromkeys(("GET /_ping", "GET /info", "GET /shoal/v1/x", "POST /shoal/v1/x"), response)
+
+
+def test_shoal_endpoints_of_an_unsupported_release_are_refused_before_any_change(tmp_path: Path) -> None:
+    with fake_daemon(tmp_path, answer_as("Shoal/0.7.0 (linux)")) as fake:
+        with pytest.raises(CliError, match=r"upgrade it to 0\.8\.0 first"):
+            client(fake.url).post("/shoal/v1/x")
+        assert fake.lines == []
+
+        with pytest.raises(CliError, match=r"upgrade it to 0\.8\.0 first"):
+            client(fake.url).get("/shoal/v1/x")
+        assert client(fake.url).get("/info") == {}
+
+
+@pytest.mark.parametrize("server", ["Shoal/0.8.0 (linux)", "Shoal/0.10.0.dev0 (linux)", "nginx/0.7.0"])
+def test_other_servers_are_accepted(tmp_path: Path, server: str) -> None:
+    with fake_daemon(tmp_path, answer_as(server)) as fake:
+        assert client(fake.url).post("/shoal/v1/x") == client(fake.url).get("/shoal/v1/x") == {}
+
+
 def test_empty_response_returns_none(tmp_path: Path) -> None:
     with fake_daemon(tmp_path, {"DELETE /x": b"HTTP/1.1 204 No Content\r\n\r\n"}) as fake:
         assert client(fake.url).delete("/x") is None

@@ -6,6 +6,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
 import pytest
 
 from cli.api.errors import ApiError, CliError, ConnectError
@@ -19,6 +20,7 @@ from cli.provision.facts import DaemonFacts, HostFacts, parse_facts
 from cli.provision.findings import Finding
 from cli.session import CliSession
 from common.net.store_api import MIGRATE_PATH, STORE_CERTIFICATES_PATH, STORE_LOCATION_PATH
+from common.protocol.node_data import NodeDataReport
 from common.version import NODE_VERSION
 
 JOIN_TOKEN = "SWMTKN-1-secret"
@@ -41,6 +43,10 @@ address=eth0 10.0.0.1
 port=tcp 0016
 groups=admin sudo
 """
+
+
+def node_data_response(**fields: Any) -> dict[str, Any]:
+    return msgspec.to_builtins(NodeDataReport()) | fields
 
 
 def debian_host(number: int = 1, **changes: Any) -> HostFacts:
@@ -194,7 +200,7 @@ class FakeHost:
         responses |= {"/swarm": {"JoinTokens": {"Worker": JOIN_TOKEN}}, "/tasks": []}
         if path.endswith("/volumes"):
             return [world.volume_states.pop(0)] if world.volume_states else []
-        return {"Warnings": world.node_data, "UniqueBlobs": 0} if "node-data" in path else responses[path]
+        return node_data_response(Warnings=world.node_data) if "node-data" in path else responses[path]
 
     def post(self, path: str, body: Any, **_: object) -> Any:
         world = self._world

@@ -334,7 +334,7 @@ def test_broken_node_is_removed_only_with_force(world: FakeWorld, cluster: Clust
     assert (cluster("remove", "--force", NODE2)[0], world.roles()) == (0, {"node1": "manager"})
 
 
-@pytest.mark.parametrize("data_version", ["", "0.2.0.dev0"])
+@pytest.mark.parametrize("data_version", ["", "0.7.0"])
 @pytest.mark.parametrize("running", [{"daemon": DaemonFacts("old")}, {"has_running_containers": True}])
 def test_running_host_of_an_unsupported_release_is_refused_before_any_change(
     world: FakeWorld, cluster: Cluster, data_version: str, running: dict[str, object]
@@ -342,7 +342,7 @@ def test_running_host_of_an_unsupported_release_is_refused_before_any_change(
     set_facts(world, NODE2, shoald="shoald", stored_node_id="old", data_version=data_version, **running)
     code, output = cluster(*CREATE)
     assert (code, world.changes) == (1, [])
-    assert "upgrade it to 0.2.0 first" in output
+    assert "upgrade it to 0.8.0 first" in output
 
     set_facts(world, NODE2, daemon=None, has_running_containers=False)
     code, output = cluster(*CREATE)
@@ -352,12 +352,12 @@ def test_running_host_of_an_unsupported_release_is_refused_before_any_change(
 def test_add_refuses_a_cluster_with_an_unsupported_release(
     world: FakeWorld, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tests.unit.cli.provision.fakes.NODE_VERSION", "29.7.0+shoal.0.2.0.dev0")
+    monkeypatch.setattr("tests.unit.cli.provision.fakes.NODE_VERSION", "29.7.0+shoal.0.7.0")
     cluster("create", NODE1)
     world.changes.clear()
     code, output = cluster("add", NODE2)
     assert (code, world.changes) == (1, [])
-    assert "manager node1 is older than Shoal 0.2.0: upgrade it to 0.2.0 first" in output
+    assert "manager node1 is older than Shoal 0.8.0: upgrade it to 0.8.0 first" in output
 
 
 def test_create_dev_makes_a_development_node_that_no_host_can_join(world: FakeWorld, cluster: Cluster) -> None:

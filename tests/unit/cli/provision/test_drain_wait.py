@@ -8,6 +8,7 @@ import pytest
 from cli.api.errors import CliError
 from cli.provision import progress, removal
 from cli.provision.findings import WARNING, Finding
+from tests.unit.cli.provision.fakes import node_data_response
 
 PULLING = {"Task": "task", "Text": "node new to pull the image", "Remedy": ""}
 FAILING = {"Task": "task", "Text": "node new to pull the image: denied", "Remedy": "log in"}
@@ -21,7 +22,7 @@ def drain(monkeypatch: pytest.MonkeyPatch, polls: list[dict[str, str]], *, force
         waits = polls[len(reports) :][:1]
         if path == "/tasks":
             return [{"ID": "task", "Status": {"State": "running" if waits else "shutdown"}}]
-        return {"Warnings": [], "ImageWaits": waits} if "node-data" in path else []
+        return node_data_response(ImageWaits=waits) if "node-data" in path else []
 
     clock = SimpleNamespace(monotonic=lambda: 10.0 * len(reports), sleep=lambda _: None)
     monkeypatch.setattr(removal, "time", clock)
@@ -52,7 +53,7 @@ def test_force_abandons_a_task_but_not_a_volume(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_service_that_stops_for_its_platform_is_only_a_warning() -> None:
-    manager: Any = SimpleNamespace(get=lambda *_, **__: {"Warnings": [], "PlatformStops": ["service web would stop"]})
+    manager: Any = SimpleNamespace(get=lambda *_, **__: node_data_response(PlatformStops=["service web would stop"]))
     node: Any = SimpleNamespace(name="old", node=SimpleNamespace(id="n1"))
     findings = removal.check_node_data(manager, node, force=False, images=False)
     assert [*findings] == [Finding("old", "service web would stop", WARNING)]

@@ -10,7 +10,7 @@ from cli.provision.repair_plan import RepairRequest, needs_repair, plan_repairs
 from cli.provision.replacement import find_former_nodes
 from tests.unit.cli.provision.fakes import debian_host
 
-NODE = {"has_cluster_identity": True, "current_release": "0.3.0-abc", "shoald": "shoald"}
+NODE = {"has_cluster_identity": True, "current_release": "0.11.0-abc", "shoald": "shoald"}
 
 
 @pytest.mark.parametrize(
@@ -28,11 +28,11 @@ def test_only_stopped_or_broken_nodes_need_a_repair(facts: dict[str, Any], expec
     assert needs_repair(debian_host(**facts)) == expected
 
 
-@pytest.mark.parametrize(("release", "message"), [("0.2.0-abc", "--allow-downgrade"), ("0.6.0-abc", "adjacent")])
+@pytest.mark.parametrize(("release", "message"), [("0.10.0-abc", "--allow-downgrade"), ("0.9.0-abc", "adjacent")])
 def test_repair_neither_downgrades_nor_skips_a_release(release: str, message: str) -> None:
     request = RepairRequest(release, is_upgrade=True)
-    _, [error] = plan_repairs([debian_host(**NODE, is_broken=True)], request)
-    assert message in error.text
+    _, errors = plan_repairs([debian_host(**NODE, is_broken=True)], request)
+    assert message in errors[0].text
 
     [restart], findings = plan_repairs([debian_host(**NODE)], request)
     assert (restart.can_reinstall, findings) == (False, [])
@@ -40,9 +40,9 @@ def test_repair_neither_downgrades_nor_skips_a_release(release: str, message: st
 
 @pytest.mark.parametrize("is_upgrade", [True, False])
 def test_repair_does_not_skip_a_release(is_upgrade: bool) -> None:
-    request = RepairRequest("0.6.0-abc", is_upgrade=is_upgrade)
-    _, [finding] = plan_repairs([debian_host(**NODE, is_broken=True)], request)
-    assert "upgrade with the client of version 0.4 first" in finding.text
+    request = RepairRequest("0.9.0-abc", is_upgrade=is_upgrade)
+    _, [finding] = plan_repairs([debian_host(**NODE | {"current_release": "0.7.0-abc"}, is_broken=True)], request)
+    assert "upgrade it to 0.8.0 first" in finding.text
 
 
 @pytest.mark.parametrize(

@@ -13,16 +13,17 @@ from cli.api.errors import CliError, ConnectError
 from cli.provision.bundle import ReleaseBundle
 from cli.provision.facts import DaemonFacts, HostFacts, parse_facts
 from cli.provision.findings import ERROR
-from cli.provision.nodes import ClusterNode, parse_shoal_version
+from cli.provision.nodes import ClusterNode
 from cli.provision.progress import HostProgress
 from cli.provision.upgrade import lease, rollout
 from cli.provision.upgrade.cluster import UpgradingCluster
 from cli.provision.upgrade.plan import NodeUpgrade, find_quorum_problem, plan_upgrades
 from cli.provision.upgrade.survey import UpgradeSurvey
 from common.upgrade_lease import LEASE_LABEL
+from common.version import extract_shoal_version
 from tests.unit.cli.provision.fakes import debian_host
 
-OLD, NEW = "0.2.0-old", "0.3.0-new"
+OLD, NEW = "0.8.0-old", "0.9.0-new"
 NORMAL_SPEC = {"Labels": {"team": "ops"}, "Dispatcher": {"HeartbeatPeriod": 7 * 10**9}}
 
 
@@ -35,7 +36,7 @@ def installed_host(number: int, release: str = OLD, **changes: Any) -> HostFacts
 
 
 def cluster_nodes(
-    managers: int, workers: int = 0, down: tuple[int, ...] = (), version: str = "0.2.0"
+    managers: int, workers: int = 0, down: tuple[int, ...] = (), version: str = "0.8.0"
 ) -> list[ClusterNode]:
     """Return nodes numbered from 1, managers first. The first is the leader."""
     return [
@@ -76,9 +77,9 @@ def test_manager_restarts_only_if_the_others_keep_the_quorum(
         ([installed_host(1)], cluster_nodes(3, down=(2,)), "would break the quorum"),
         ([installed_host(1, custom_unit_file="/etc/x.conf")], cluster_nodes(3), "/etc/x.conf changes the command line"),
         ([installed_host(1, free_bytes=0)], cluster_nodes(3), "free some space"),
-        ([installed_host(1)], cluster_nodes(1, version="0.10.0"), "newer than this client"),
-        ([installed_host(1)], cluster_nodes(1, version="0.1.0"), "client of version 0.2 first"),
-        ([installed_host(1)], cluster_nodes(1, version=parse_shoal_version("29.7.0")), "client of version 0.2 first"),
+        ([installed_host(1)], cluster_nodes(1, version="0.11.0"), "upgrade the client"),
+        ([installed_host(1)], cluster_nodes(1, version="0.1.0"), "upgrade it to 0.8.0 first"),
+        ([installed_host(1)], cluster_nodes(1, version=extract_shoal_version("29.7.0")), "upgrade it to 0.8.0 first"),
     ],
 )
 def test_problems_are_found_before_anything_changes(
@@ -89,26 +90,26 @@ def test_problems_are_found_before_anything_changes(
 
 
 @pytest.mark.parametrize(
-    ("versions", "release", "is_allowed"),
+    ("versions", "release", "refusal"),
     [
-        (("0.5.0", "0.5.0"), "0.6.0-a", True),
-        (("0.5.0", "0.6.0"), "0.6.0-a", True),
-        (("0.5.0", "0.4.0"), "0.6.0-a", False),
-        (("0.2.0", "0.2.0"), "0.4.0-a", False),
-        (("0.4.0", "0.4.0"), "0.6.0-a", False),
-        (("0.3.0", "0.3.0"), "0.6.0-a", False),
-        (("0.5.0", "0.5.0"), "0.3.0-a", False),
+        (("0.8.0", "0.8.0"), "0.9.0-a", ""),
+        (("0.8.0", "0.9.0"), "0.9.0-a", ""),
+        (("0.10.0", "0.10.0"), "0.9.0-a", ""),
+        (("0.8.0", "0.7.0"), "0.9.0-a", "upgrade it to 0.8.0 first"),
+        (("0.8.0.dev20270101000000", "0.8.0"), "0.9.0-a", "upgrade it to 0.8.0 first"),
+        (("0.2.0", "0.2.0"), "0.9.0-a", "upgrade it to 0.8.0 first"),
+        (("0.11.0", "0.11.0"), "0.9.0-a", "only adjacent releases"),
     ],
 )
-def test_no_node_may_skip_a_release(versions: tuple[str, str], release: str, is_allowed: bool) -> None:
+def test_no_node_may_skip_a_release(versions: tuple[str, str], release: str, refusal: str) -> None:
     nodes = [replace(node, version=version) for node, version in zip(cluster_nodes(1, 1), versions, strict=True)]
     hosts = [installed_host(1, f"{versions[0]}-old")]
 
     _, findings = plan_upgrades(hosts, nodes, release, allow_downgrade=True)
 
     errors = [finding.text for finding in findings if finding.severity == ERROR]
-    assert (errors == []) == is_allowed
-    assert all("only adjacent releases" in error for error in errors)
+    assert bool(errors) == bool(refusal)
+    assert all(refusal in error for error in errors)
 
 
 class SimulatedCluster(UpgradingCluster):

@@ -11,21 +11,21 @@ from examples.lab.host import REPO
 from tests.harness.machine import run
 from tests.unit.cli.provision.test_upgrade import cluster_nodes, installed_host
 
-EARLIER = "0.2.0.dev20260102030405"
-LATER = "0.2.0.dev20260102030406"
+EARLIER = "0.9.0.dev20260102030405"
+LATER = "0.9.0.dev20260102030406"
 
 
 def test_checkout_shallow_clone_and_archive_have_the_version_of_their_commit(tmp_path: Path) -> None:
     checkout = tmp_path / "checkout"
     files = {
-        VERSION_MODULE: 'VERSION = "0.2.0.dev0"\n',
+        VERSION_MODULE: 'VERSION = "0.9.0.dev0"\n',
         ".gitattributes": (REPO / ".gitattributes").read_text(),
         "packaging/commit-time": "$Format:%ct$\n",
     }
     for name, text in files.items():
         (checkout / name).parent.mkdir(parents=True, exist_ok=True)
         (checkout / name).write_text(text)
-    assert find_build_version(checkout) == "0.2.0.dev0"
+    assert find_build_version(checkout) == "0.9.0.dev0"
 
     git = ["git", "-C", str(checkout), "-c", "user.name=test", "-c", "user.email=test@example.com"]
     run(*git, "init")
@@ -39,8 +39,8 @@ def test_checkout_shallow_clone_and_archive_have_the_version_of_their_commit(tmp
     run("tar", "-C", str(tmp_path), "-xf", f"{tmp_path}/source.tar")
     assert find_build_version(tmp_path / "shallow") == find_build_version(tmp_path / "archive") == LATER
 
-    (checkout / VERSION_MODULE).write_text('VERSION = "0.2.0"\n')
-    assert find_build_version(checkout) == "0.2.0"
+    (checkout / VERSION_MODULE).write_text('VERSION = "0.9.0"\n')
+    assert find_build_version(checkout) == "0.9.0"
 
 
 def check_replacement(installed: str, release: str, *, allow_downgrade: bool = False) -> list[tuple[str, str]]:
@@ -53,8 +53,8 @@ def check_replacement(installed: str, release: str, *, allow_downgrade: bool = F
     ("lesser", "greater", "message"),
     [
         (f"{EARLIER}-f", f"{LATER}-a", "newer than this client"),
-        (f"{LATER}-a", "0.2.0-a", "newer than this client"),
-        ("0.2.0.dev0-a", f"{EARLIER}-a-nodashboard", "from a Git checkout"),
+        (f"{LATER}-a", "0.9.0-a", "newer than this client"),
+        ("0.9.0.dev0-a", f"{EARLIER}-a-nodashboard", "from a Git checkout"),
         (f"{LATER}-a-nodashboard", f"{LATER}-b", "would lose the dashboard"),
     ],
 )
@@ -70,4 +70,4 @@ def test_only_a_downgrade_needs_the_flag(lesser: str, greater: str, message: str
 
 
 def test_flag_does_not_allow_skipping_a_release() -> None:
-    assert "only adjacent releases" in dict(check_replacement("0.4.0-a", "0.2.0-a", allow_downgrade=True))[ERROR]
+    assert "only adjacent releases" in dict(check_replacement("0.11.0-a", "0.9.0-a", allow_downgrade=True))[ERROR]

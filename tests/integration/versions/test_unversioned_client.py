@@ -1,4 +1,4 @@
-"""Imported env files stay separate when a client or a downgraded manager runs 0.3.0, which has one list of variables."""
+"""A client of 0.3.0 sends no version, and has one list of variables. It must not deploy the value of another file."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -9,7 +9,6 @@ import pytest
 
 from tests.harness.images import busybox_archive
 from tests.harness.release import booted_lab, install_release
-from tests.harness.wait import until
 from tests.projects.project import Project, Target
 
 pytestmark = pytest.mark.slow
@@ -34,35 +33,9 @@ def project() -> Iterator[Project]:
         yield project
 
 
-def with_old_client(project: Project) -> Project:
-    return replace(project, client_source=install_release(RELEASE) / "source")
-
-
 def test_old_client_is_refused_once_it_would_deploy_an_outdated_value(project: Project) -> None:
-    old_client = with_old_client(project)
-    old_client.shoal("up", "-d", "--wait")
-
+    old_client = replace(project, client_source=install_release(RELEASE) / "source")
     project.shoal("env", "set", "web.env:KEY=rotated")
     project.shoal("up", "-d", "--wait")
     assert "upgrade the client" in old_client.try_shoal("up", "-d", "--wait").stderr
     assert project.exec("web", "echo $KEY") == "rotated"
-
-
-def test_downgraded_manager_neither_merges_nor_loses_values(project: Project) -> None:
-    [host] = project.target.hosts
-    old_client = with_old_client(project)
-    project.shoal("env", "set", "web.env:KEY=rotated")
-    project.shoal("up", "-d", "--wait")
-
-    host.stop()
-    host.install(RELEASE)
-    host.start()
-    until(lambda: old_client.try_shoal("env", "ls").returncode == 0, "the downgraded manager responds")
-    assert "web.env:KEY" in old_client.try_shoal("env", "set", "LOG=debug", "--apply").stderr
-
-    host.install_current()
-    host.stop()
-    host.start()
-    until(lambda: project.try_shoal("env", "ls").returncode == 0, "the upgraded manager responds")
-    project.shoal("up", "-d", "--wait")
-    assert [project.exec(service, "echo $KEY") for service in ("db", "web")] == ["first", "rotated"]

@@ -1,0 +1,37 @@
+"""Decides whether all nodes are new enough for a feature. This is the only gate between adjacent releases."""
+
+from __future__ import annotations
+
+from common.errors import Conflict
+from common.model import Node
+from common.version import VERSION, extract_shoal_version, is_older_version
+from manager.state.lookup import node_name, summarize_names
+from manager.store.base import StoreView
+
+
+def get_node_version(node: Node) -> str:
+    """Return the version of Shoal that the node last reported, or "" if it has never connected."""
+    return extract_shoal_version(node.description.engine.engine_version)
+
+
+def find_cluster_version(view: StoreView) -> str:
+    """Return the lowest version among this manager and all nodes. A node that is down counts, because it can return."""
+    lowest = VERSION
+    for node in view.all(Node):
+        version = get_node_version(node)
+        if is_older_version(version, lowest):
+            lowest = version
+    return lowest
+
+
+def check_cluster_version(view: StoreView, release: str, feature: str) -> None:
+    """Raise Conflict, which names the older nodes, unless all nodes run `release`, one of its development builds, or a later one."""
+    first_build = f"{release}.dev0"
+    if not is_older_version(find_cluster_version(view), first_build):
+        return
+
+    older = sorted(node_name(node) for node in view.all(Node) if is_older_version(get_node_version(node), first_build))
+    raise Conflict(
+        f"{feature} needs Shoal {release} on all nodes, but an older release runs on {summarize_names(older)}: "
+        "run `shoal cluster upgrade`, and remove any lost node with `shoal node rm`"
+    )
