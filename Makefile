@@ -21,8 +21,6 @@ QUICK_SUITES := smoke lint simulation unit
 LONG_TESTS = $(call marked,long,$(QUICK_SUITES))
 # The long integration tests that `make test-labs` runs before a release. Those of fencing and of earlier releases stay in CI.
 LONG_LABS = $(call marked,long,comparison conformance integration soak)
-# The tests in tests/released that CI leaves to `make test-released`. The gate also runs the older releases' scripts.
-LONG_RELEASED = $(call marked,long,released)
 SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
@@ -119,7 +117,7 @@ compiled: setup
 
 # These tests mostly wait for daemons, so it takes five workers to keep two processors busy.
 test-integration: compiled
-	$(GUARDED_PYTEST) -n 5 $(PARALLEL) --durations 20 $(LONG_LABS:%=--ignore %) $(LONG_RELEASED:%=--ignore %) \
+	$(GUARDED_PYTEST) -n 5 $(PARALLEL) --durations 20 $(LONG_LABS:%=--ignore %) \
 	    $(addprefix --ignore tests/,$(QUICK_SUITES) $(SEPARATE_SUITES)) tests
 
 test-labs: compiled
@@ -185,8 +183,7 @@ test-projects:
 	@packaging/setup databases
 	$(PYTEST) tests/projects
 
-# Runs the guides of earlier releases in every setup and the scenarios of new exceptions, and then the guides
-# that need several hosts or real applications.
+# Runs the previous release's guides in every setup, and then those that need several hosts or real applications.
 test-released:
 	@packaging/setup databases
 	packaging/peer

@@ -16,14 +16,12 @@ os.uname = lambda: os.uname_result((*real[:4], "aarch64"))
 """
 
 
-def pretend_arm64(lab: ClusterLab, host: Host, *, runs_checkout: bool = True) -> None:
+def pretend_arm64(lab: ClusterLab, host: Host) -> None:
     """Restart the host's daemon, and wait until the cluster lists it as arm64."""
     host.run("sh", "-c", 'for each in /etc/python3.*; do echo "$0" >$each/sitecustomize.py; done', _PRETEND_ARM64)
     host.stop()
-    if runs_checkout:  # a preloaded interpreter would skip sitecustomize
-        Host.launch(host, [sys.executable, "-m", "shoal", "daemon", *host.lab.blueprint.flags])
-        host.wait()
-    else:
-        host.start()
+    # A preloaded interpreter would skip sitecustomize.
+    Host.launch(host, [sys.executable, "-m", "shoal", "daemon", *host.lab.blueprint.flags])
+    host.wait()
     lab.cluster.until_ready()
     lab.cluster.until(lambda: "arm64" in lab.cluster.ask("node", "inspect", host.name), "the host reports arm64")

@@ -1,20 +1,20 @@
-"""Provides the nodes on which a release's guides and scripts run."""
+"""Provides the nodes on which the previous release's guides run."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 from pathlib import Path
 
+from common.version import VERSION
 from examples.lab.host import REPO
-from tests.harness.images import busybox_archive
 from tests.harness.manual import Reader, load_stand_in_images, map_example_hosts
 from tests.harness.manual_gallery import DOMAIN, command_with_private_directory
-from tests.harness.release import VersionedLab, booted_lab, install_release
-from tests.released.freeze import COMMITS, DIRECTORY
+from tests.harness.release import PREVIOUS_RELEASE, VersionedLab, booted_lab
+from tests.released.freeze import FROZEN
 
-GIT_SERVER = "127.0.0.1:8000"  # serves /tmp/repositories
+GIT_SERVER = "127.0.0.1:8000"
 
 
 class Setup(Enum):
@@ -25,10 +25,9 @@ class Setup(Enum):
 
 @dataclass
 class Node:
-    """Holds a lab whose first host is the node, followed by any workers. `client` is the source tree of its `shoal` command."""
+    """Holds a lab of one host. `client` is the source tree of its `shoal` command."""
 
     lab: VersionedLab
-    version: str
     setup: Setup
     client: Path
 
@@ -38,20 +37,8 @@ class Node:
         host = self.lab.hosts[0]
         enter = partial(command_with_private_directory, host, directory, "env", f"PYTHONPATH={self.client}")
         addresses = {"gallery.example.com": DOMAIN, "https://git.example.com": f"http://{GIT_SERVER}"}
-        page = DIRECTORY / self.version / "guides" / f"{guide}.md"
+        page = FROZEN / "guides" / f"{guide}.md"
         return Reader(self.lab, str(page), directory, enter, map_example_hosts(self.lab) | addresses)
-
-    def run_script(self, name: str, steps: str) -> None:
-        """Call functions of a script, in a directory that gives the stack the script's name."""
-        script = DIRECTORY / self.version / "scripts" / f"{name}.sh"
-        self.run_shell(name, f". {script}; {steps}")
-
-    def run_shell(self, name: str, commands: str) -> str:
-        """Run commands with the functions of helpers.sh, in the directory of the stack `name`."""
-        released = install_release(COMMITS[self.version]) / "source"
-        settings = f"STACK={name} GIT=http://{GIT_SERVER} RELEASED={released}"
-        reader = self.open_guide("README", name)
-        return reader.run(f"trap - EXIT; {settings}; . {DIRECTORY}/helpers.sh; {commands}")
 
     def upgrade(self) -> None:
         host = self.lab.hosts[0]
@@ -65,28 +52,19 @@ class Node:
 
 
 @contextmanager
-def start_node(
-    version: str, setup: Setup, *, is_development: bool = False, workers: int = 0, flags: Sequence[str] = ()
-) -> Iterator[Node]:
-    """Start a manager with remote access, or a development node. Unless it is a new node, it runs the release until `upgrade`."""
-    mode = ["--dev"] if is_development else []
-    with booted_lab(managers=1, workers=workers, flags=[*mode, *flags]) as lab:
-        node = Node(lab, version, setup, REPO)
+def start_node(setup: Setup) -> Iterator[Node]:
+    """Start a manager with remote access. Unless it is a new node, it runs the release until `upgrade`."""
+    with booted_lab(managers=1, workers=0) as lab:
+        [host] = lab.hosts
+        node = Node(lab, setup, REPO)
         if setup is not Setup.NEW_NODE:
-            lab.each(lambda host: host.install(COMMITS[version]))
-            node.client = lab.hosts[0].release / "source"
-        lab.each(lambda host: host.start())
-        lab.load(busybox_archive())
+            host.install(PREVIOUS_RELEASE)
+            node.client = host.release / "source"
+        host.start()
         load_stand_in_images(lab)
 
         reader = node.open_guide("cluster")
-        assert (version in reader.run("shoal --version")) == (setup is not Setup.NEW_NODE)
-        if not is_development:
-            reader.run_block("shoal swarm init")
-            reader.run_block("shoal cluster api enable")
-        for worker in lab.workers:
-            lab.cluster.join(worker)
-        if workers:
-            lab.cluster.until_ready()
-        reader.run(f"mkdir /tmp/repositories; busybox httpd -p {GIT_SERVER} -h /tmp/repositories")
+        assert (VERSION in reader.run("shoal --version")) == (setup is Setup.NEW_NODE)
+        reader.run_block("shoal swarm init")
+        reader.run_block("shoal cluster api enable")
         yield node

@@ -15,10 +15,8 @@ from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 from tests.harness.netns import Host, host
 from tests.harness.servers import dependency_wheels
-from tests.harness.upgrades import extract_release
 from tests.harness.wait import until
 from tests.release.distributions import debian
-from tests.released.freeze import COMMITS
 
 CGROUP = f"/shoal-distribution-upgrade-{os.getpid()}"
 SERVE = ("sh", "-c", "mkdir -p /www; echo ok >/www/index.html; exec httpd -f -p 80 -h /www")
@@ -99,8 +97,8 @@ class Client:
         ssh.write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} {options} "$@"\n')
         ssh.chmod(0o755)
 
-    def shoal(self, *arguments: str, check: bool = True, source: Path = debian.REPO) -> str:
-        environment = [f"PATH={self._directory}:{os.defpath}", f"HOME={self._directory}", f"PYTHONPATH={source}"]
+    def shoal(self, *arguments: str, check: bool = True) -> str:
+        environment = [f"PATH={self._directory}:{os.defpath}", f"HOME={self._directory}", f"PYTHONPATH={debian.REPO}"]
         enter = ["nsenter", f"--net={self._network.outside}", "env", "--ignore-environment", *environment]
         return run(*enter, sys.executable, "-P", "-m", "shoal", *arguments, stdin="", check=check, timeout=600)
 
@@ -167,29 +165,3 @@ def test_site_survives_the_upgrade_from_debian_12_to_13(root: Path) -> None:
     with booted(root) as client:
         until(client.is_site_up, "the site responds without the old Python", timeout=120, every=0.5)
         assert client.shoal("cluster", "upgrade", "--dry-run").split()[-1] == "none"
-
-
-def test_upgrade_from_0_6_0_moves_to_the_versioned_python_and_restarts_no_task(root: Path, tmp_path: Path) -> None:
-    versions = list(COMMITS)
-    oldest, *later = versions[versions.index("0.6.0") :]
-    for version in (oldest, *later):
-        extract_release(COMMITS[version], tmp_path / version)
-
-    interpreter = root / "opt/shoal/current/bin/python3"
-    with booted(root) as client:
-        client.shoal("cluster", "create", f"root@{Host.address}", source=tmp_path / oldest)
-        client.deploy_site()
-        assert interpreter.readlink() == Path("/usr/bin/python3")
-        assert manage_packages(root, "apt-mark showmanual python3.11") == ""
-        container = client.shoal("ps", "--quiet").strip()
-        inspect = ("inspect", "--format", "{{.State.Status}} {{.State.Pid}} {{.State.StartedAt}}", container)
-        state = client.shoal(*inspect)
-
-        for version in later:  # an upgrade cannot skip a minor version
-            client.shoal("cluster", "upgrade", source=tmp_path / version)
-        client.shoal("cluster", "upgrade")
-        assert interpreter.readlink() == Path("/usr/bin/python3.11")
-        assert manage_packages(root, "apt-mark showmanual python3.11") == "python3.11\n"
-        assert client.is_site_up()
-        assert client.shoal(*inspect) == state
-        assert len(client.shoal("service", "ps", "--quiet", "web").split()) == 1

@@ -1,6 +1,0 @@
-FROM python:3.13-slim
-WORKDIR /app
-COPY requirements.txt .
-RUN pip install --no-cache-dir -r requirements.txt
-COPY gallery.py .
-CMD ["gunicorn", "--bind", "0.0.0.0:8000", "gallery:application"]
