@@ -53,6 +53,15 @@ def test_path_cannot_remove_the_settings_of_another_file(laptop: Checkout) -> No
     assert laptop.revision() == 1
 
 
+def test_path_gains_the_files_of_a_list_that_is_stored_later(laptop: Checkout) -> None:
+    follow(laptop, {"compose.yaml": BASE, "extra.yaml": OVERRIDE}, "--path compose.yaml")
+    assert "User" not in laptop.container()
+
+    laptop.shoal("env set -p shop COMPOSE_FILE=compose.yaml:extra.yaml")
+    laptop.shoal("stack sync shop")
+    assert laptop.container()["User"] == "developer"
+
+
 def test_repeated_follow_changes_only_what_is_passed(laptop: Checkout) -> None:
     url = follow(laptop, {"deploy/compose.yaml": BASE}, "--branch production --path deploy --timeout 5m")
     before = laptop.cluster.get(STACK_PATH)
