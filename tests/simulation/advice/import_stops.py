@@ -46,16 +46,6 @@ def import_without_containers(team: Team) -> None:
     start_import(team, containers=[])
 
 
-def import_on_older_node(team: Team) -> None:
-    start_import(team)
-    team.cluster.world.set_release(team.cluster.nodes[0], is_older=True)
-
-
-def upgrade_cluster(team: Team, text: str) -> None:
-    for node in team.cluster.nodes:
-        team.cluster.world.set_release(node, is_older=False)
-
-
 def import_on_drained_node(team: Team) -> None:
     start_import(team)
     team.laptop.shoal(f"node update --availability drain {team.cluster.nodes[0]}")
@@ -121,7 +111,6 @@ IMPORT_STOPS = [
         "only its containers record",
         [import_after("docker compose create", restore_containers)],
     ),
-    Stop(import_on_older_node, "the node runs an earlier", [import_after("shoal cluster upgrade", upgrade_cluster)]),
     Stop(import_on_drained_node, "the node accepts no tasks", [import_after("shoal node update", Team.run_here)]),
     Stop(
         import_with_constraint, "excludes the node", [import_after_commit("add its constraints after", ELSEWHERE, "")]

@@ -75,7 +75,6 @@ ACTIONS = {
     "join-volumes": 0.5,
     "shutdown": 1.5,
     "partition": 1,
-    "change-release": 0.7,
     "replace-node": 0.7,
     "prune": 1,
     "import": 0.3,
@@ -87,7 +86,6 @@ ACTIONS = {
 VIRTUAL_ACTIONS = (
     "maintenance",
     "partition",
-    "change-release",
     "replace-node",
     "prune",
     "import",
@@ -304,8 +302,6 @@ class _Generator:
             omitted += MOVING_ACTIONS
         elif self._reads_host_path:
             omitted.append("import")
-        if self._previews:
-            omitted.append("change-release")  # a group needs all nodes upgraded
         return omitted
 
     def _extend(
@@ -338,7 +334,6 @@ class _Generator:
             "reboot": [f"reboot {node} {self._choose(1, 1, 25, 80)}"],
             "shutdown": [f"{self._shutdown_step(node)} {node} {self._choose(1, 25, 80)}"],
             "partition": [f"partition {node} {self._choose(5, 25, 80)}"],
-            "change-release": [f"change-release {node}"],
             "replace-node": [f"replace-node {self._choose(1, 2)}"],
             "rollback-to": [f"rollback-to {self._random.randrange(10)}"],
             "service-rollback": [f"service-rollback {server}"],

@@ -1,45 +1,32 @@
-"""Describes what version 0.3.0 advertised and stored, from its recorded formats."""
+"""Reduces stored objects to what version 0.3.0 stored, because the data of every release must still open."""
 
 from functools import cache
+from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from common.model.feature_gates import SUPPORTED_FEATURES
-from tests.unit.formats.catalog import ROOTS
-from tests.unit.formats.recording import read_recording
-
-RELEASE = "bd34eae9"
-VERSION = "0.3.0"
-_ROOT_NAMES = {kind: name for name, kind in ROOTS.items()}
-
 
 @cache
-def list_features() -> list[str]:
-    recorded = read_recording(RELEASE, "probes")["feature strings"]
-    return [feature for feature in SUPPORTED_FEATURES if feature in recorded]
+def _read_stored_fields() -> dict[str, set[str]]:
+    """Return the serialized names of the release's fields, by the struct's name."""
+    lines = Path(__file__).with_name("older_fields.txt").read_text().splitlines()
+    entries = (line.split(":") for line in lines if not line.startswith("#"))
+    return {struct: set(keys.split()) for struct, keys in entries}
 
 
-@cache
-def _recorded_paths() -> dict[str, set[str]]:
-    sections = read_recording(RELEASE, "structs")
-    return {name: {line.partition(":")[0].rstrip("[]{}") for line in lines} for name, lines in sections.items()}
-
-
-def without_newer_fields(value: Any, root: str = "", path: str = "") -> Any:
-    """Return a stored object, or its part at `path`, with the default in each field that the release lacked."""
+def without_newer_fields(value: Any) -> Any:
+    """Return a stored object, or a part of it, with the default in each field that the release lacked."""
     if isinstance(value, list):
-        return [without_newer_fields(item, root, f"{path}[]") for item in value]
+        return [without_newer_fields(item) for item in value]
     if isinstance(value, dict):
-        return {key: without_newer_fields(item, root, f"{path}{{}}") for key, item in value.items()}
+        return {key: without_newer_fields(item) for key, item in value.items()}
     if not isinstance(value, msgspec.Struct) or value.__struct_config__.array_like:
         return value
 
-    if _ROOT_NAMES.get(type(value)) in _recorded_paths():
-        root = _ROOT_NAMES[type(value)]
-        path = ""
+    stored_keys = _read_stored_fields()[type(value).__name__]
     fields = {}
     for name, key in zip(value.__struct_fields__, value.__struct_encode_fields__, strict=True):
-        if f"{path}.{key}" in _recorded_paths()[root]:
-            fields[name] = without_newer_fields(getattr(value, name), root, f"{path}.{key}")
+        if key in stored_keys:
+            fields[name] = without_newer_fields(getattr(value, name))
     return type(value)(**fields)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from common.model import Node, Task, VolumePlacement
+from common.model import Task, VolumePlacement
 from tests.harness.shrink import shrink
 from tests.simulation.sequences.build_steps import BuildSteps
 from tests.simulation.sequences.checkout_steps import CheckoutSteps
@@ -177,16 +177,8 @@ class SequenceRunner:
         self._allow_failover(math.inf if preview_step else float(seconds))
         self._target.world.partition(self._target.nodes[int(number)], float(seconds), meanwhile)
 
-    def do_change_release(self, number: str) -> None:
-        """Switch a worker between this release and 0.3.0."""
-        world = self._target.world
-        node = self._target.nodes[int(number)]
-        if world.view.get(Node, node).spec.role == "worker":
-            world.set_release(node, is_older=node not in world.older_nodes)
-        self._target.kill_leader()
-
     def do_install_older(self) -> None:
-        """Start with 0.3.0 on every node, so that clients and managers use none of the newer features."""
+        """Let every node report as 0.3.0 did, so that the store fills with that release's tasks."""
         for node in self._target.nodes:
             self._target.world.set_release(node, is_older=True, is_manager=node == self._target.nodes[0])
 

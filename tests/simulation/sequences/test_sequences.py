@@ -84,8 +84,8 @@ SEQUENCES = {
     "service rollback to Swarm's rules": "edit uploads web; edit migrate none; stack-deploy; service-rollback web; up",
     "update_config with only a delay": "edit rollout delay; up; edit fault web-crash; up",
     "read-only host path": (
-        "edit storage readonly; edit uploads shared; edit copies 1; up; change-release 1; change-release 2; drain 0; heal; "
-        "change-release 1; replace-node 2; shutdown 1 80; heal; down"
+        "edit storage readonly; edit uploads shared; edit copies 1; up; drain 0; heal; "
+        "replace-node 2; shutdown 1 80; heal; down"
     ),
     "planned volume move": "edit uploads shared; up; edit storage database; planned-up",
     "planned dependent restart": "edit depends restart; up; edit dbenv next; planned-up",

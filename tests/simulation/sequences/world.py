@@ -20,7 +20,6 @@ from common.model import (
     Volume,
     VolumePlacement,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeShutdown, NodeSpec, NodeStatus
 from common.model.shared import Platform
 from common.model.slot_pin import PATH_NON_EMPTY
@@ -411,13 +410,11 @@ class World(Simulation):
         self.commit(PutObject(Transition(TaskStatus(state=state)).apply(task, self.now)))
 
     def set_release(self, id: str, *, is_older: bool, is_manager: bool = False) -> None:
-        """Change the node's feature gates and task statuses. The control loops are always those of this release."""
+        """Change the host paths and task statuses that the node reports. The control loops are always those of this release."""
         self.older_nodes = self.older_nodes | {id} if is_older else self.older_nodes - {id}
         node = self.view.get(Node, id)
-        features = older_release.list_features() if is_older else SUPPORTED_FEATURES
-        engine = replace(node.description.engine, engine_version=older_release.VERSION if is_older else "")
         host_paths = {} if is_older else {READ_ONLY_PATH: PATH_NON_EMPTY}
-        description = replace(node.description, features=features, engine=engine, host_paths=host_paths)
+        description = replace(node.description, host_paths=host_paths)
         spec = replace(node.spec, role="manager") if is_manager else node.spec
         self.commit(PutObject(replace(node, description=description, spec=spec)))
 
