@@ -1,4 +1,4 @@
-"""Tests the firewall's upkeep on a server with another root directory and a health port, across an upgrade."""
+"""Tests the firewall's upkeep on a server with another root directory and a health port, on data that 0.7.0 stored."""
 
 import re
 import sys
@@ -9,12 +9,13 @@ import pytest
 from examples.lab.host import REPO
 from tests.harness.firewalls import FIREWALLS
 from tests.harness.images import busybox_archive
-from tests.harness.release import PREVIOUS_RELEASE, VersionedHost, VersionedLab, booted_lab
+from tests.harness.release import VersionedHost, VersionedLab, booted_lab
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
 
 PORTS = (2376, 5432, 6379, 8404, 8405)
+WRITING_RELEASE = "7591a162"  # 0.7.0, whose firewall records lack the fields that later releases added
 
 
 def set_up_firewall(host: VersionedHost, source: Path) -> str:
@@ -44,11 +45,11 @@ def read_firewall_findings(host: VersionedHost) -> str:
 
 
 def start_release(lab: VersionedLab, name: str) -> VersionedHost:
-    """Start the previous release with a TCP API and a health port, neither of which it opens, and two published ports."""
+    """Start the release with a TCP API and a health port, neither of which it opens, and two published ports."""
     [host] = lab.hosts
     FIREWALLS[name].boot(host)
     host.run("sh", "-ec", "mkdir -p /etc/shoal; echo 'root = \"/var/lib/shoal/disk2\"' >/etc/shoal/shoald.toml")
-    host.install(PREVIOUS_RELEASE)
+    host.install(WRITING_RELEASE)
     set_up_firewall(host, host.release / "source")
     host.start()
     lab.load(busybox_archive())

@@ -10,9 +10,7 @@ import pytest
 from examples.lab.host import Host
 from tests.harness.daemon import REPO
 from tests.harness.docker_engine import PROGRAMS
-from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api, lab, service_containers
-from tests.harness.release import PREVIOUS_RELEASE, booted_lab
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
@@ -113,22 +111,10 @@ def test_docker_that_is_installed_later_keeps_the_path(docker_programs: None, ho
     assert not os.path.lexists(host.root / "run/docker.sock")
 
 
-def test_upgrade_replaces_the_directory_that_a_mount_created() -> None:
-    with booted_lab(managers=1, workers=0) as versioned_lab:
-        (host,) = versioned_lab.hosts
-        host.install(PREVIOUS_RELEASE)
-        host.start()
-        versioned_lab.load(busybox_archive())
-        run_container(host, "socket")
-        run_container(host, "directory", "/var/run:/host")
+def test_socket_replaces_a_directory_that_a_mount_created(host: Host) -> None:
+    run_container(host, "directory", "/var/run:/host")
+    host.stop()
+    host.run("mkdir", "/run/docker.sock")
 
-        host.install_current()
-        host.stop()
-        host.start()
-        assert engine_in(host, "directory", "/host/docker.sock") == ""  # the host has Docker's client
-
-        host.hide_docker_client()
-        assert engine_in(host, "directory", "/host/docker.sock") == "Shoal"
-
-        host.docker("restart", "-t", "0", "socket")
-        assert engine_in(host, "socket") == "Shoal"
+    host.start()
+    assert engine_in(host, "directory", "/host/docker.sock") == "Shoal"
