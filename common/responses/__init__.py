@@ -1,6 +1,6 @@
 """Declares the JSON responses of Shoal's own API, in one module per resource. Paths are relative to /shoal/v1.
 
-A key is `NotRequired` if the server omits it in some cases, or if a supported older release never sends it. Clients import these
+A key is `NotRequired` if the server omits it in some cases, or if the previous release does not send it. Clients import these
 modules only under TYPE_CHECKING. See "Response types" in docs/internals/endpoints.md.
 """
 

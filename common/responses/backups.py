@@ -49,7 +49,7 @@ class RestoreStartedJson(RestoreIdJson):
     """Describes the response of POST /volumes/restore/in-place. `Time` is that of the snapshot."""
 
     Time: Timestamp
-    Warnings: NotRequired[list[str]]
+    Warnings: list[str]
 
 
 class RestorePlanJson(BackupSnapshotJson):

@@ -10,7 +10,7 @@ class BuildJson(TypedDict):
     Number: int
     Source: SourceJson
     Status: str
-    Outcome: NotRequired[str]
+    Outcome: str
     Error: str
     Revision: int
     Attempts: int
@@ -41,7 +41,7 @@ class SyncRequestedJson(TypedDict):
     """Describes the response of POST /cluster/stacks/{name}/sync."""
 
     Request: int
-    ConfirmedCommit: NotRequired[str]  # with `yes`, since 0.8.0; "" if no commit is blocked
+    ConfirmedCommit: NotRequired[str]  # with `yes`; "" if no commit is blocked
 
 
 class ImageBuildJson(TypedDict):
@@ -49,9 +49,9 @@ class ImageBuildJson(TypedDict):
     Checkout: str
     Inputs: str
     At: Timestamp
-    Commit: NotRequired[str]
-    Files: NotRequired[str]
-    IsOfOtherStack: NotRequired[bool]
+    Commit: str
+    Files: str
+    IsOfOtherStack: bool
 
 
 class ImageBuildsJson(TypedDict):
@@ -60,7 +60,7 @@ class ImageBuildsJson(TypedDict):
     Latest: str
     Published: bool
     Builds: list[ImageBuildJson]
-    DeployedBuilds: NotRequired[list[ImageBuildJson]]
+    DeployedBuilds: list[ImageBuildJson]
 
 
 class NodePlatformJson(TypedDict):

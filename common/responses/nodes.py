@@ -7,9 +7,9 @@ class AddressJson(TypedDict):
     """Describes the response of GET /address."""
 
     Host: str
-    IsConfigured: NotRequired[bool]
-    IsListening: NotRequired[bool]
-    ListenError: NotRequired[str]
+    IsConfigured: bool
+    IsListening: bool
+    ListenError: str
 
 
 class FileStampJson(TypedDict):

@@ -64,7 +64,7 @@ class Plan(TypedDict):
     Notes: NotRequired[list[str]]
     Moves: NotRequired[list[PlannedMoveJson]]
     IndirectRestarts: NotRequired[dict[str, int]]  # the notes explain them
-    HasVolumeScope: NotRequired[bool]  # a removal has applied the VolumeScope, which older managers ignore
+    HasVolumeScope: NotRequired[bool]  # a removal has applied the VolumeScope
     NoStart: NotRequired[bool]
     RestoredVariables: NotRequired[list[str]]
     RestoredValues: NotRequired[list[str]]

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from typing import NotRequired, TypedDict
+from typing import TypedDict
 
 
 class PreviewJson(TypedDict):
     ID: str
     Name: str
     Group: str
-    GroupID: NotRequired[str]  # since 0.7.0
+    GroupID: str
     URLs: list[str]
     Commit: str  # the one that is serving
-    State: NotRequired[str]  # since 0.7.0
+    State: str
     Services: int
     DeployedAt: str
     ExpiresAt: str

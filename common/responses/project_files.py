@@ -1,7 +1,7 @@
 """Declares the responses about the files that a deploy sends."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NotRequired, TypedDict
+from typing import Any, TypedDict
 
 
 class DeployedPathsJson(TypedDict):
@@ -11,13 +11,13 @@ class DeployedPathsJson(TypedDict):
     Volumes: list[str]
     Tags: list[str]
     HostPaths: list[str]
-    OutdatedManager: str
+    OutdatedManager: str  # always ""; clients of 0.8.0 require it
     Unplaced: list[str]
-    FormerMounts: NotRequired[Sequence[Sequence[str]]]
-    FormerContents: NotRequired[Mapping[str, Sequence[str]]]
-    Commit: NotRequired[str]
-    CleanDirectory: NotRequired[str | None]
-    Histories: NotRequired[Mapping[str, Sequence[Sequence[str]]]]
+    FormerMounts: Sequence[Sequence[str]]
+    FormerContents: Mapping[str, Sequence[str]]
+    Commit: str
+    CleanDirectory: str | None
+    Histories: Mapping[str, Sequence[Sequence[str]]]
 
 
 class FileCheckJson(TypedDict, total=False):

@@ -20,7 +20,7 @@ class SyncRecordedJson(TypedDict):
     """Describes the response of POST /cluster/services/{id}/synced. `Version` is that of the task's spec."""
 
     Version: int
-    RestoresMounts: bool  # false if the task's node runs an older release
+    RestoresMounts: bool  # always true; clients of 0.8.0 require it
 
 
 class PinJson(TypedDict):

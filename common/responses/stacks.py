@@ -94,7 +94,7 @@ class StackJson(TypedDict):
     Revision: int
     By: str
     At: Timestamp
-    Source: NotRequired[SourceJson | None]
+    Source: SourceJson | None
 
 
 class StackOriginsJson(TypedDict, total=False):
@@ -137,9 +137,9 @@ class StackDetailJson(StackJson, StackOriginsJson, GitOpsStateJson):
     """Describes the response of GET /cluster/stacks/{name}."""
 
     Revisions: list[RevisionJson]
-    History: NotRequired[list[HistoryEntryJson]]
-    Serving: NotRequired[list[ServingJson]]
-    Strict: NotRequired[bool]
+    History: list[HistoryEntryJson]
+    Serving: list[ServingJson]
+    Strict: bool
 
 
 class FollowedNameJson(TypedDict):
@@ -149,7 +149,7 @@ class FollowedNameJson(TypedDict):
 
 
 class FollowedFilesJson(TypedDict, total=False):
-    """Describes the response of the same request with files=1. Version 0.4.0 sends neither key."""
+    """Describes the response of the same request with files=1. Clients represent unknown files as {}."""
 
     Files: list[str]
     NewOverrideFile: str
@@ -184,12 +184,11 @@ class FollowedProjectJson(FollowedNameJson, FollowedFilesJson):
     Variables: list[ProjectVariableJson]
     MissingEnvFiles: list[str]
     ProjectError: str  # the repository was fetched, but its project cannot be read
-    # Version 0.7.0 sends none of the following.
-    ProjectErrorField: NotRequired[str]
-    RawEnvFiles: NotRequired[list[str]]
-    Examples: NotRequired[list[ExampleVariableJson]]
-    FoundComposeFiles: NotRequired[list[str]]  # only if the settings select none
-    Dockerfile: NotRequired[FoundDockerfileJson | None]  # only if the repository has no compose file
+    ProjectErrorField: str
+    RawEnvFiles: list[str]
+    Examples: list[ExampleVariableJson]
+    FoundComposeFiles: list[str]  # empty if the settings select any
+    Dockerfile: FoundDockerfileJson | None  # None if the repository has a compose file
 
 
 class EnvFilesJson(TypedDict):

@@ -33,12 +33,12 @@ class ServiceStatusJson(TypedDict):
     Level: str
     State: str
     Reason: str
-    Maintenance: NotRequired[bool]
-    MaintenanceRoutes: NotRequired[list[str]]
+    Maintenance: bool
+    MaintenanceRoutes: list[str]
     Ready: int
     Desired: int
-    Restarts: NotRequired[RestartsJson | None]
-    LastInterruption: NotRequired[InterruptionJson | None]
+    Restarts: RestartsJson | None
+    LastInterruption: InterruptionJson | None
     URLs: list[str]
     Ports: list[dict[str, Any]]
 
@@ -48,11 +48,11 @@ class DeployStatusJson(TypedDict):
     Revision: int
     At: Timestamp
     By: str
-    Source: NotRequired[SourceJson | None]
+    Source: SourceJson | None
     Status: str
     Message: str
-    RolledBack: NotRequired[list[str]]
-    Serving: NotRequired[list[ServingJson]]
+    RolledBack: list[str]
+    Serving: list[ServingJson]
     SyncError: str
 
 
@@ -77,7 +77,7 @@ class DeployProblemJson(TypedDict):
     Build: int
     Commit: str
     RestrictingUser: str
-    Warnings: NotRequired[str]
+    Warnings: str
 
 
 class AlertKeyJson(TypedDict):
@@ -94,9 +94,9 @@ class ProblemJson(TypedDict):
     Level: str
     Check: str
     Subject: str
-    SubjectType: NotRequired[str]
-    Stack: NotRequired[str]
-    InProgress: NotRequired[bool]
+    SubjectType: str
+    Stack: str
+    InProgress: bool
     DeployProblem: NotRequired[DeployProblemJson]
     Text: str
     Remedy: str
@@ -135,10 +135,10 @@ class StatusJson(TypedDict):
     Cluster: ClusterStatusJson | None
     Services: list[ServiceStatusJson]
     Deploys: list[DeployStatusJson]
-    CheckingRequests: NotRequired[bool]
+    CheckingRequests: bool
     Volumes: list[VolumeStatusJson]
     Problems: list[ProblemJson]
-    Notices: NotRequired[list[ProblemJson]]  # these may be intended, so they do not affect `Level`
-    CannotFailOver: NotRequired[list[BlockedFailoverJson]]
+    Notices: list[ProblemJson]  # these may be intended, so they do not affect `Level`
+    CannotFailOver: list[BlockedFailoverJson]
     Previews: NotRequired[PreviewsStatusJson]  # without `stack`, if the caller can see a preview or a group
     Requests: NotRequired[list[RequestCountsJson]]  # with requests=1

@@ -10,10 +10,10 @@ class VariableJson(TypedDict):
     """Describes an item of GET /cluster/stacks/{name}/variables."""
 
     Name: str
-    File: NotRequired[str]
+    File: str
     By: str
     At: Timestamp
-    Unapplied: NotRequired[bool]
+    Unapplied: bool
     InheritedFrom: NotRequired[str]  # the group of a preview
 
 
@@ -33,17 +33,17 @@ class StoredVariablesJson(TypedDict):
     Values: Mapping[str, str]
     Inherited: Mapping[str, Collection[str]] | None
     LocalDigests: Mapping[str, Collection[str]]
-    Deployed: NotRequired[Mapping[str, Mapping[str, Any]]]
-    Former: NotRequired[Mapping[str, Mapping[str, Any]]]
-    UnsetAtRemoval: NotRequired[Sequence[str]]
-    SharedWith: NotRequired[Collection[str] | None]
-    References: NotRequired[Mapping[str, Collection[str]] | None]
-    Unused: NotRequired[Sequence[str]]
-    EmptyFiles: NotRequired[Sequence[str] | None]
-    RevisionID: NotRequired[str | None]
-    EnvFiles: NotRequired[Mapping[str, bool]]
-    PreviewGroup: NotRequired[str]
-    IsPreviewGroup: NotRequired[bool]
-    IsPreviewRemoving: NotRequired[bool]
-    IsStrict: NotRequired[bool]
-    CheckedPaths: NotRequired[Mapping[str, bool]]
+    Deployed: Mapping[str, Mapping[str, Any]]
+    Former: Mapping[str, Mapping[str, Any]]
+    UnsetAtRemoval: Sequence[str]
+    SharedWith: Collection[str] | None
+    References: Mapping[str, Collection[str]] | None
+    Unused: Sequence[str]
+    EmptyFiles: Sequence[str] | None
+    RevisionID: str | None
+    EnvFiles: Mapping[str, bool]
+    PreviewGroup: str
+    IsPreviewGroup: bool
+    IsPreviewRemoving: bool
+    IsStrict: bool
+    CheckedPaths: Mapping[str, bool]

@@ -1,7 +1,7 @@
 """Declares the responses about routes and their certificates."""
 
 from collections.abc import Mapping
-from typing import NotRequired, TypedDict
+from typing import TypedDict
 
 from common.responses import Timestamp
 
@@ -18,17 +18,17 @@ class RouteJson(TypedDict):
 
     Address: str
     URL: str
-    Shown: NotRequired[str]
+    Shown: str
     Service: str
     ServiceID: str
     Port: int | None
-    Settings: NotRequired[Mapping[str, object]]
+    Settings: Mapping[str, object]
     Certificate: CertificateJson | None
     Pending: bool
     Until: Timestamp | None
     Troubles: list[str]
     Steps: dict[str, str]
-    Notices: NotRequired[list[str]]
+    Notices: list[str]
     Down: bool
     Nodes: Mapping[str, object]
 
@@ -43,7 +43,7 @@ class WebSettingsJson(TypedDict):
     DNS: str
     Trusted: list[str]
     ProxyProtocol: bool
-    HealthPort: NotRequired[int]
+    HealthPort: int
     Labels: str
     Account: str
 
