@@ -23,7 +23,7 @@ from contextlib import contextmanager
 from typing import ClassVar
 
 from common.masking import mask_credentials
-from common.older_messages import infer_error_code
+from common.reasons import infer_error_code
 
 
 class ShoalError(Exception):

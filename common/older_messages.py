@@ -1,61 +1,6 @@
-"""Derives the codes of common/reasons.py from the messages of version 0.3.0 and earlier, which sent none.
+"""Re-exports the functions that have moved to common/reasons.py and common/stored_messages.py."""
 
-The phrases are those of the released versions. Do not change them when a message is reworded.
-"""
+from common.reasons import infer_error_code
+from common.stored_messages import infer_failed_task, infer_reason, infer_task_reason
 
-from __future__ import annotations
-
-import re
-
-from common.reasons import ErrorCode, Reason
-
-_TASK_MESSAGES = {
-    "listening, but unhealthy": Reason.LISTENING_UNHEALTHY,
-    "started, and still loading": Reason.LOADING,
-    "starting again": Reason.RESTARTING,
-    "node was shut down": Reason.NODE_SHUT_DOWN,  # of version 0.4.0
-}
-_PHRASES = {  # the first match applies
-    "has the new version; the rest ": Reason.AWAITS_PROMOTION,
-    "have the new version; the rest ": Reason.AWAITS_PROMOTION,
-    "timed out waiting for port": Reason.PORT_TIMEOUT,
-    "unhealthy container": Reason.UNHEALTHY,
-    "non-zero exit": Reason.NONZERO_EXIT,
-    " is moving to ": Reason.VOLUME_MOVING,
-    " will fail over to ": Reason.VOLUME_FAILOVER,
-    "which is down": Reason.NODE_DOWN,
-    "no suitable node": Reason.NO_SUITABLE_NODE,
-}
-_ERROR_PATTERNS = {
-    "^page not found$": ErrorCode.UNKNOWN_ENDPOINT,
-    "^manager .*older release": ErrorCode.OUTDATED_MANAGER,
-    "not a swarm manager": ErrorCode.NOT_A_MANAGER,
-    "out of sequence": ErrorCode.VERSION_CONFLICT,
-    "^nothing found in stack": ErrorCode.NO_SUCH_STACK,
-    r"No such container: \S*$": ErrorCode.NO_SUCH_CONTAINER,
-    "No such image": ErrorCode.NO_SUCH_IMAGE,
-    "ONBUILD triggers, which need the whole build context": ErrorCode.WHOLE_CONTEXT_NEEDED,
-}
-
-
-def infer_task_reason(message: str, error: str) -> str:
-    if message in _TASK_MESSAGES:
-        return _TASK_MESSAGES[message]
-    if error:
-        return infer_reason(error)
-    if message.startswith("waiting for port"):
-        return Reason.WRONG_PORT if ":" in message else Reason.PORT_WAIT
-    return ""
-
-
-def infer_reason(text: str) -> str:
-    """Return the reason in a task's error, a service's health or an update's message, or ""."""
-    return next((reason for phrase, reason in _PHRASES.items() if phrase in text), "")
-
-
-def infer_failed_task(update_message: str) -> str:
-    return update_message.partition(" due to failure or early termination of task ")[2].partition(":")[0]
-
-
-def infer_error_code(message: str) -> str:
-    return next((code for pattern, code in _ERROR_PATTERNS.items() if re.search(pattern, message)), "")
+__all__ = ["infer_error_code", "infer_failed_task", "infer_reason", "infer_task_reason"]

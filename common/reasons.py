@@ -1,11 +1,12 @@
 """Lists the codes that accompany messages. Decisions read the codes, so that a message can be reworded.
 
 They are sent and stored as plain strings, because a newer node can have more of them.
-common/older_messages.py supplies them for older nodes.
+common/stored_messages.py supplies them for the statuses that early releases stored.
 """
 
 from __future__ import annotations
 
+import re
 from enum import StrEnum
 
 ERROR_CODE_HEADER = "Shoal-Error-Code"
@@ -69,3 +70,17 @@ class ErrorCode(StrEnum):
 
 
 SKIPPED_FOR_SPACE = "skipped, because it may not fit"  # a test restore's result, which the client offers to override
+
+# Docker's messages, which do not change. The first match applies.
+_DOCKER_ERROR_PATTERNS = {
+    "^page not found$": ErrorCode.UNKNOWN_ENDPOINT,
+    "not a swarm manager": ErrorCode.NOT_A_MANAGER,
+    "out of sequence": ErrorCode.VERSION_CONFLICT,
+    r"No such container: \S*$": ErrorCode.NO_SUCH_CONTAINER,
+    "No such image": ErrorCode.NO_SUCH_IMAGE,
+}
+
+
+def infer_error_code(message: str) -> str:
+    """Return the code of one of Docker's messages, or "". Docker Engine sends no codes, and relayed errors can lose theirs."""
+    return next((code for pattern, code in _DOCKER_ERROR_PATTERNS.items() if re.search(pattern, message)), "")

@@ -30,7 +30,7 @@ from common.model.recorded_reason import RecordedReason, record_reason
 from common.model.service_policy import ServicePolicy
 from common.model.shared import Driver, GenericResource, HealthConfig, Mount, Platform, Ulimit
 from common.model.web import RequestFailure, WebRoute
-from common.older_messages import infer_failed_task, infer_reason
+from common.stored_messages import infer_failed_task, infer_reason
 
 SECOND = 1_000_000_000
 # The values of `Service.stop_cause`.
@@ -110,7 +110,7 @@ REPLACE, CONTINUE = "replace", "continue"  # values of ContainerSpec.on_unhealth
 
 
 class TaskDeviceRequest(DeviceRequest, frozen=True, kw_only=True):
-    """Requests devices. Fields are never null, for compatibility with nodes and stored services from earlier releases."""
+    """Requests devices. Fields are never null, for compatibility with 0.8.0 nodes and stored services."""
 
     device_ids: list[str] = field(default_factory=list, name="DeviceIDs")
     capabilities: list[list[str]] = []
@@ -616,7 +616,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/tasks/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
     - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/api/images/accepted_images.py).
-    - `uncopied_volumes`: those that only Docker had at `service create`. They only cause warnings, so an older manager may drop them.
+    - `uncopied_volumes`: those that only Docker had at `service create`. They only cause warnings.
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
     - `former_services`: the removed services of this name whose anonymous volumes it inherits, oldest first. Each is an ID and
       the version of its last `up -V` (manager/stacks/services/removed_services.py).

@@ -16,7 +16,7 @@ from common.model.recorded_reason import RecordedReason, record_reason
 from common.model.service import PortConfig, TaskSpec
 from common.model.shared import GenericResource
 from common.model.stack import FilesGeneration
-from common.older_messages import infer_task_reason
+from common.stored_messages import infer_task_reason
 
 
 class TaskState(StrEnum):
@@ -75,7 +75,7 @@ class NetworkUse(Spec, frozen=True, kw_only=True):
 
     ports: tuple[int, ...] = ()
     listening_since: datetime | None = None
-    upstreams: tuple[str, ...] = ()  # only version 0.4.0 writes and reads this field and the next
+    upstreams: tuple[str, ...] = ()  # only version 0.4.0 stored this field and the next
     programs: tuple[str, ...] = ()
     socket_mounts: tuple[str, ...] = ()  # targets of the mounts in which it listens on a Unix socket
 
@@ -84,7 +84,7 @@ class NetworkUse(Spec, frozen=True, kw_only=True):
 MAX_HOLD_TIME = timedelta(seconds=45)
 UNIX_SOCKET_PORT = 0  # among a service's listening ports, stands for a Unix socket in a mount
 UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
-# Managers and clients of version 0.3.0 match these texts. Later ones read `TaskStatus.reason`.
+# Decisions read `TaskStatus.reason` instead of these texts.
 UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running
 PORT_WAIT_MESSAGE = "waiting for port"  # start of `message` while a route's port does not accept connections yet
 PORT_TIMEOUT_ERROR = f"timed out {PORT_WAIT_MESSAGE}"  # in `err` of a task whose port stayed closed
@@ -109,7 +109,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
-    has_writable_mount: bool | None = None  # extension: reported for every container, except by older workers
+    has_writable_mount: bool | None = None  # extension: reported for every container; earlier releases stored none
     hostname: str = ""  # extension: set if later tasks must inherit it (worker/agent/containers/slot_hostname.py)
     dns_name: str = ""  # extension: the container's actual hostname; reported only if it is on a network
     volume_paths: tuple[str, ...] | None = None  # extension: where it mounts volumes; only if it retains data
