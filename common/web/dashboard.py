@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import mimetypes
 import os
-import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -37,8 +36,6 @@ SECURITY_HEADERS = {
     "Cross-Origin-Resource-Policy": "same-origin",
 }
 _INDEX_FILE = "index.html"
-# legacy session cookies, which browsers send to every port of a host
-_LEGACY_COOKIES = re.compile(r"shoal_token|shoal_dashboard_\d+")
 
 
 def load_static_files() -> Mapping[str, bytes]:
@@ -56,14 +53,12 @@ def _read(root: Path) -> Iterator[tuple[str, bytes]]:
 
 
 async def add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
-    """Add security headers and expire legacy cookies.
+    """Add security headers.
 
     Install this for every response of a server that hosts the dashboard, so that browsers never execute container or user data as a
     page.
     """
     response.headers.update(SECURITY_HEADERS)
-    for name in filter(_LEGACY_COOKIES.fullmatch, request.cookies):
-        response.headers.add("Set-Cookie", f"{name}=; Max-Age=0; Path=/")
 
 
 def static_file_response(files: Mapping[str, bytes], name: str) -> web.Response:

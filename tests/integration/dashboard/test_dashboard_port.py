@@ -68,15 +68,14 @@ async def test_failed_anonymous_request_closes_its_connection(api: UserApi) -> N
         assert (response.status, response.headers["Connection"]) == (400, "close")
 
 
-async def test_cookies_do_not_authenticate_and_are_cleared(api: UserApi) -> None:
-    """Browsers send cookies to every port of a host, and cookies set by earlier releases contain tokens."""
+async def test_cookies_do_not_authenticate(api: UserApi) -> None:
+    """Browsers send cookies to every port of a host."""
     token = await api.create_token_user("alice", "admin")
     async with api.session(Cookie=f"shoal_token={token}; other=1") as browser:
         for pending in (browser.get("/info"), browser.post("/info", headers={"X-Shoal-Dashboard": "1"})):
             async with pending as response:
                 assert response.status == 401
-                assert [*response.cookies] == ["shoal_token"]
-                assert (response.cookies["shoal_token"].value, response.cookies["shoal_token"]["max-age"]) == ("", "0")
+                assert not response.cookies
         async with browser.get("/info", headers={"Authorization": f"Bearer {token}"}) as response:
             assert (await response.json())["name"] == "alice"
 
