@@ -66,7 +66,7 @@ class CommitBuilds:
                     await self._daemon.deploy_commit(request, report)
                 else:
                     await self._deploy_remotely(member.address, request, report)
-            except ShoalError as error:  # also from a manager before 0.8.0, which lacks the route
+            except ShoalError as error:
                 report(BuildEvent(log=f"Manager {node_name(node)} cannot run the build: {error.message}\n"))
             else:
                 return True

@@ -9,7 +9,7 @@ import msgspec
 
 from common.identity.identity import NodeIdentity
 
-DAEMON_TOKEN_HEADER = "Shoal-Daemon-Token"  # on each response of a manager's TLS port, since 0.7.0
+DAEMON_TOKEN_HEADER = "Shoal-Daemon-Token"  # on each response of a manager's TLS port
 
 
 class ManagerStartParams(msgspec.Struct, frozen=True):

@@ -89,7 +89,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     """Holds what a worker reports about itself at the start of a session and on every change.
 
     - `data_path`: the address for overlay traffic; empty on a standalone node.
-    - `data_path_sources`: other addresses from which that traffic may come; None for an earlier release.
+    - `data_path_sources`: other addresses from which that traffic may come; None if not reported.
     - `preserves_client_ip`: its tasks see the real client address on published ports, whichever node accepted the connection.
     - `peer_address`: the host:port at which it serves blobs to other nodes, if it does.
     - `subnets`, `local_network_subnets`: the subnets of the host, and those of its local networks.
@@ -100,24 +100,24 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `interface_error`: a change of its address or MTU to which it cannot adapt, with the remedy.
     - `known_keys`: the digests of the cluster keys that it holds as a manager.
     - `wireguard`: None if it does not support encrypted networks.
-    - `features`: see common/model/feature_gates.py.
+    - `features`: a frozen list, without which a manager of 0.8.0 refuses the node. This release does not read it.
     - `removed_volumes`: the IDs of the Volumes that it has removed or never had.
-    - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: their stacks.
+    - `volumes`: its volume names; None if not reported or too many. `volume_stacks`: their stacks.
     - `preview_volumes`: the names of its volumes and replicas that belong to previews, by preview ID.
     - `volume_fingerprints`: of each volume's driver options, by name (common/ids.py); None if not reported.
-    - `volume_copies`: the lineage and epoch of its volumes and replicas, by name; None for an earlier release or if there are too many.
+    - `volume_copies`: the lineage and epoch of its volumes and replicas, by name; None if not reported or too many.
     - `backup_repositories`: the repositories that it hosts, by target name.
-    - `anonymous_volumes`: those of `shoal up` tasks; None for an earlier release.
+    - `anonymous_volumes`: those of `shoal up` tasks; None if not reported.
     - `current_anonymous_volumes`: those that their slot's next task would mount, by name. Global services have slot 0.
     - `host_paths`: the state (common/model/slot_pin.py) of the services' host items (common/specs/host_items.py), by key.
-    - `unchecked_host_paths`: the keys whose check hangs or has failed; None for an earlier release.
+    - `unchecked_host_paths`: the keys whose check hangs or has failed; None if not reported.
     - `standby_pulls`: the IDs of the services whose images it is pulling for a failover or a move.
     - `standby_errors`: why it lacks such images, by service ID.
     - `standby_deferred`: those of `standby_errors` that it has only put off to save disk space, and would pull for a move.
-    - `standby_versions`: the spec versions whose images it has pulled for a drain, by service ID; None for an earlier release.
+    - `standby_versions`: the spec versions whose images it has pulled for a drain, by service ID; None if not reported.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `has_docker`: Docker has a data directory on its host, so a first deploy must not skip it (worker/compose_import).
-    - `docker_volumes`: the named volumes in that directory. They only cause warnings, so an older manager may drop them.
+    - `docker_volumes`: the named volumes in that directory. They only cause warnings.
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
     - `health_port_error`: why its proxy cannot listen on the health port, if it cannot.
     - `is_server`: no browser runs on it, so it serves no automatic `localhost` routes.
@@ -127,16 +127,16 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
     - `suspected_routes`: the routes whose requests mostly fail on this node, and when it noticed that.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
-    - `devices`: the names of its CDI devices; None for an earlier release.
-    - `runtimes`: the names of its OCI runtimes; None for an earlier release.
+    - `devices`: the names of its CDI devices; None if not reported.
+    - `runtimes`: the names of its OCI runtimes; None if not reported.
     - `disk_pressure`: its disk is nearly full (worker/disk/pressure.py), so new tasks prefer other nodes.
     - `disk_full`: the disk of its data or of its volumes has no free blocks or inodes.
     - `read_only_directory`: a data directory whose disk is read-only. The node disconnects after a minute of that.
     - `volume_pool_failed`: XFS has shut its volume pool down. The node disconnects after reporting this.
     - `is_leaving`: it is about to leave the cluster, so its silence is no stall.
     - `overdue_duties`: the daemon's duties that keep failing or make no progress.
-    - `failed_checks`: of its disks and certificates; None for an earlier release, and until they have first run.
-    - `certificate_expiry`: when the certificate that it holds expires, in Unix seconds; 0 for an earlier release.
+    - `failed_checks`: of its disks and certificates; None until they have first run.
+    - `certificate_expiry`: when the certificate that it holds expires, in Unix seconds; 0 if not reported.
     - `from_backup`: the description was restored from a cluster backup, and the node has not connected since.
     """
 

@@ -12,7 +12,7 @@ _CHECKED_LENGTH = 1000  # characters; managers truncate longer texts
 class RecordedReason(Spec, frozen=True, kw_only=True):
     """Holds a reason, and for an update the task that it blames.
 
-    An older manager that replaces a status carries this unknown field over to the new one. The text's `checksum` reveals that.
+    A manager of 0.3.0 that replaced a status carried this unknown field over to the new one. The text's `checksum` reveals that.
     """
 
     code: str = ""

@@ -144,7 +144,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `no_start`: services that are not running are stored as stopped.
     - `recreate`: the services whose tasks are replaced even if nothing has changed.
     - `moved_tags`: whether services with data follow a tag that has moved (common/compose/images.py).
-    - `data_store_tags`: the same for recognized data stores. Clients before 0.8.0 do not send it.
+    - `data_store_tags`: the same for recognized data stores.
     - `resolved_tags`: the services whose tags the daemon resolved, with the time at which a user pulled that image to it, or EPOCH.
     - `import_choice`: see common/compose/import_choice.py. Without one, the nodes are not searched.
     - `compose_projects`: what the daemon found on the nodes. `built_services` lists those whose images an import does not keep.
@@ -307,9 +307,9 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     - `revision`: the revision that holds the deployed commit.
     - `author`: the name of the commit's author. Versions before 0.7.0 do not record it.
     - `blocked_commit`: the commit that a check has stopped, if that is the `error`.
-    - `blocking_warnings`: that `error` without its remedies. It is only displayed, so an older manager may drop it.
+    - `blocking_warnings`: that `error` without its remedies. It is only displayed.
     - `confirmed_commit`: the blocked commit that `stack sync --yes` lets through. An attempt may fetch a later one instead.
-    - `error_code`: the `ErrorCode` of `error`, if it has one. It only selects advice, so an older manager may drop it.
+    - `error_code`: the `ErrorCode` of `error`, if it has one. It only selects advice.
     - `log`, `log_size`: see manager/stacks/gitops/build_log.py.
     """
 

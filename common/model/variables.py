@@ -47,8 +47,7 @@ class VariableScope(Spec, frozen=True, kw_only=True):
 class StoredVariable(Spec, frozen=True, kw_only=True):
     """Holds one expanded value, encrypted by the Vault, with its last change.
 
-    Only `.env` is stored in `file`, and any other file is part of `name`. After a downgrade, version 0.3.0 drops `file` and would merge
-    equal names. It keeps FILE:NAME instead, and refuses to change the stack's variables.
+    Only `.env` is stored in `file`, and any other file is part of `name`. That name has the form FILE:NAME.
     """
 
     name: str

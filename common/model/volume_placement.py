@@ -16,7 +16,7 @@ from common.model.service import SECOND
 from common.model.slot_pin import AnonymousVolume
 
 DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
-FAILOVER_NEVER = 100 * 365 * 86400 * 10**9  # a duration, so that workers of earlier releases do not fence either
+FAILOVER_NEVER = 100 * 365 * 86400 * 10**9  # a duration that never expires, so workers do not fence either
 # Multiplies the failover timeout if the primary is probably booting with newer data, or may rely on the only manager's promise for a
 # reboot. That promise lasts no longer, so this wait protects the primary even if a restored disk has forgotten the promise.
 OUTAGE_TIMEOUT_FACTOR = 5

@@ -174,8 +174,7 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     - `is_requested`: a user has requested the next order, which is therefore not deferred.
     - `preview_group`, `ordered_at`: only for previews, the group whose budget it counts against, and when its last order started.
     - `dashboard_domain_id`: only for the dashboard's certificate, the `DashboardDomain.id`.
-    - `sealed_dashboard_key`: its key, which never leaves the managers. Its `sealed_key` encrypts no bytes, because a manager that is
-      downgraded to 0.7.0 sends that field to every node.
+    - `sealed_dashboard_key`: its key, which never leaves the managers. Its `sealed_key` encrypts no bytes.
     """
 
     spec: WebCertificateSpec

@@ -17,7 +17,7 @@ EXPECTED_BACKUPS_PATH = f"{TARGETS_PATH}/expected"
 BEGIN_RESTORE_PATH = f"{TARGETS_PATH}/restore"
 RESTORE_PATH = "/shoal/v1/volumes/restore"  # on the daemon's socket
 RESTORED_STATUS = "Restored"  # of the progress message that confirms a restore
-# Selects a snapshot by ID in the time field of a restore request. An older node rejects this, whereas it would ignore a new field.
+# Selects a snapshot by ID in the time field of a restore request.
 SNAPSHOT_ID_PREFIX = "snapshot:"
 
 

@@ -33,7 +33,6 @@ BUILD_FROM_CONTENT_PATH = "/shoal/v1/content/build"  # like POST /build; the bod
 # Each top-level directory of a build's tree is one context.
 MAIN_CONTEXT_DIRECTORY = "context"
 TREE_CONTEXT_SCHEME = "tree:"  # precedes the directory of a named context
-# Clients of version 0.3.0 match this message instead of its error code.
 WHOLE_CONTEXT_NEEDED = "the base image has ONBUILD triggers, which need the whole build context"
 
 PREFIX_SIZE = 6  # a collision only causes a 409 response

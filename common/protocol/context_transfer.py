@@ -6,7 +6,7 @@
     chunk      a file's index and record(data); an empty chunk ends the file
 
 A record is a four-byte length followed by that many bytes. The entry format depends on the client, and ENTRY_HEADER describes
-Shoal's. The daemon updates its mirrors in this format, and clients up to 0.2.0 send it. The module performs no I/O.
+Shoal's. The daemon updates its mirrors in this format. The module performs no I/O.
 """
 
 from __future__ import annotations

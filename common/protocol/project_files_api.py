@@ -41,7 +41,7 @@ class CheckFilesRequest(Spec, frozen=True, kw_only=True):
 class CheckFilesResponse(Spec, frozen=True, kw_only=True):
     """Holds the encoded names of a MergePlan (common/projectfiles/merge.py). `ignored` is its `kept`, and `kept` is its `unverified`.
 
-    - `is_complete`: false if the volume does not exist yet, and from version 0.2.0, which sets only `conflicts` and `kept`.
+    - `is_complete`: false if the volume does not exist yet.
     - `is_unchanged`: the path has the files of the request's image, and the deploy would not change them.
     - `combined_digest`: for a path without a volume, the digest of the request's files together with the untracked ones that it lacks.
     - `usage`: see common/projectfiles/usage.py.
@@ -58,7 +58,7 @@ class CheckFilesResponse(Spec, frozen=True, kw_only=True):
     added: list[str] = []
     replaced: list[str] = []
     senders: dict[str, str] = {}
-    has_tracking: bool = False  # version 0.3.0 ignores the request's `tracking`
+    has_tracking: bool = False  # always set, because clients of 0.8.0 read it
     new_directories: list[str] = []
     is_complete: bool = False
     is_unchanged: bool = False

@@ -38,7 +38,7 @@ class ReferenceQuery(msgspec.Struct, frozen=True, kw_only=True):
     With `ignore_pinned_tags`, a service that names a tag and a digest references only the digest. With `removed_preview_id`, the
     candidates are that preview's images, and those of a newer preview with its name count as referenced.
 
-    With `with_image_needs`, the response maps each of those names to an ImageNeed. Versions before 0.7.0 ignore it.
+    With `with_image_needs`, the response maps each of those names to an ImageNeed.
     """
 
     kind: Literal["volume", "image"] = "volume"

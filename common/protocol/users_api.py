@@ -146,7 +146,7 @@ def is_domain_session(token: str) -> bool:
 def token_digest(token: str, *, at_domain: bool) -> bytes:
     """Return the digest under which a listener looks up a token.
 
-    Only the dashboard's domain salts its sessions, so they are unknown everywhere else, even to an older release.
+    Only the dashboard's domain salts its sessions, so they are unknown everywhere else.
     """
     salt = _DOMAIN_SESSION_SALT if at_domain and is_domain_session(token) else b""
     return credential_digest(salt + token.encode())

@@ -56,9 +56,9 @@ class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Describes one task of a service on one network.
 
     `ready` means running, healthy and not stopping, so it receives new connections. `started` means that its container runs,
-    regardless of health; managers of earlier releases do not set it. `web_port` is from its TaskStatus. `target_ports` overrides the
+    regardless of health. `web_port` is from its TaskStatus. `target_ports` overrides the
     endpoint's ports for a task of an earlier spec version. Routes send all requests to a `preferred` task, and use the other ready
-    ones only for retries; workers of 0.4.0 balance over all of them. Only one stack resolves an alias of the form STACK/NAME, as NAME.
+    ones only for retries. Only one stack resolves an alias of the form STACK/NAME, as NAME.
     """
 
     task_id: str
@@ -99,7 +99,7 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     awaits_replacement: bool = False
     holds_ports: bool = False  # new TCP connections to `ports` wait for the service's only dependency
     port_claim: str = ""  # a new value takes free `ports` that a host process has just used
-    held_vip_ports: tuple[int, ...] = ()  # the TCP ports on which the VIP waits; version 0.4.0 holds all
+    held_vip_ports: tuple[int, ...] = ()  # the TCP ports on which the VIP waits
     backends: list[Backend] = []
     requires: tuple[str, ...] = ()
     is_dormant: bool = False
@@ -116,7 +116,7 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 
     `host` and `port` are the data path of its node. On an encrypted network, traffic uses the node's `wireguard`, and none is sent if
     that is None. `preserves_client_ip` is copied from a node's description. `sources` are the addresses other than
-    `host` from which the node's VXLAN packets may come, or None if the node or the manager runs an earlier release.
+    `host` from which the node's VXLAN packets may come, or None if it has not reported them.
 
     `is_down` marks a task whose node is down. It `is_being_replaced` while a successor starts, and `is_abandoned` if it will be stopped
     when the node returns.
@@ -147,8 +147,8 @@ class BlobAssignment(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tr
 class ServiceCredentials(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Holds the registry credentials for a service's images, as X-Registry-Auth values.
 
-    `header` holds the service's credentials, falling back to the cluster's credentials for the container's image. Nodes of earlier
-    releases use only `header`. `registries` holds all of the cluster's credentials. `withheld` names the registries whose
+    `header` holds the service's credentials, falling back to the cluster's credentials for the container's image.
+    `registries` holds all of the cluster's credentials. `withheld` names the registries whose
     credentials a deploy user's service does not get, because they are not shared.
     """
 
@@ -451,9 +451,8 @@ class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tru
     networks: list[str] = []
 
 
-ReleaseMark = tuple[
-    float, int
-]  # orders a stack's releases: the revision's timestamp, and a step that only 0.5.0 advances
+# Orders a stack's releases by the revision's timestamp. The second item is unused, but nodes of 0.8.0 require it.
+ReleaseMark = tuple[float, int]
 
 
 class LoadRequest(Message, frozen=True, kw_only=True):
@@ -513,7 +512,7 @@ class LoadReport(Message, frozen=True, kw_only=True):
     requests: dict[str, RequestCounts] = {}  # by route
     totals: dict[str, RequestTotals] = {}  # by route
     history: RouteHistory = {}
-    notable: list[NotableRequest] | None = None  # None unless requested, and from 0.5.0
+    notable: list[NotableRequest] | None = None  # None unless requested
     fails_health_url: bool = False  # confirms `announces_removal`
 
 
@@ -533,7 +532,7 @@ class MembershipUpdate(Message, frozen=True, kw_only=True, tag="Membership"):
     - `grant_key`: verifies grants (common/auth/grants.py). Grants from the recently `removed` nodes are rejected.
     - `network_keys`: an increase requests new keys for encrypted networks.
     - `cluster_key`: the digest of a cluster key. A manager that lacks the key must fetch it with a new certificate.
-    - `is_only_node`: the cluster has no other node; None from an earlier release.
+    - `is_only_node`: the cluster has no other node.
     """
 
     role: str

@@ -49,11 +49,9 @@ class HeartbeatAcks:
         pending, self._pending = self._pending, set()
         return {heartbeat: heartbeat.sent_at for heartbeat in pending}
 
-    def record_leader_receipt(
-        self, batch: Mapping[SessionHeartbeat, float], receipt: LeaderHeartbeatAck | None
-    ) -> None:
-        """Process the leader's response to a batch from `take_pending`. `receipt` is None if the leader runs an older release."""
-        if receipt is None or not receipt.term:
+    def record_leader_receipt(self, batch: Mapping[SessionHeartbeat, float], receipt: LeaderHeartbeatAck) -> None:
+        """Process the leader's response to a batch from `take_pending`."""
+        if not receipt.term:
             return
         self._awaiting_quorum.append((receipt, batch))
         while self._awaiting_quorum and self._awaiting_quorum[0][0].term != receipt.term:

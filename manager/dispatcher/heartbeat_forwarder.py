@@ -78,7 +78,7 @@ class HeartbeatForwarder:
             acks.record_leader_receipt(batch, receipt)
             self._readiness.clear_failure(FORWARD_FAILURE_REASON)
 
-    async def _send_to_leader(self) -> LeaderHeartbeatAck | None:
+    async def _send_to_leader(self) -> LeaderHeartbeatAck:
         """Raises Unavailable, and then keeps the heartbeats for the next attempt."""
         node_ids = self._unforwarded
         self._unforwarded = set()

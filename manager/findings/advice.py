@@ -93,7 +93,7 @@ def check_versions(view: StoreView) -> Iterator[Finding]:
 
 
 def check_upgrade(view: StoreView) -> Iterator[Finding]:
-    """Report a raised heartbeat period. It outlasts the upgrade if the client or the leader predates the lease."""
+    """Report a raised heartbeat period."""
     for cluster in view.all(Cluster):
         if HEARTBEAT_LABEL not in cluster.spec.labels:
             continue

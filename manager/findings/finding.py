@@ -8,7 +8,7 @@ from typing import NamedTuple
 from common.protocol.checkup import DoctorFinding
 from manager.state.status.causes import Cause
 
-# The topics of notifications. A leader of an earlier release cannot resolve a stored alert with any other topic.
+# The topics of notifications. A leader cannot resolve a stored alert with a topic that its release lacks.
 SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LOSSES, REPLICATION, DEPLOYS = TOPICS = (
     "services",
     "nodes",

@@ -153,7 +153,7 @@ def volume_backup_findings(view: StoreView, placement: VolumePlacement) -> Itera
     if state.backup_waits_for:
         remedy = "wait for that backup, or free enough space on the node for staging copies of both volumes"
     primary = view.get(Node, placement.primary)
-    alert_subject = node_name(primary) if primary else ""  # older primaries' own checks raise the same alert
+    alert_subject = node_name(primary) if primary else ""  # stored alerts have this subject
     yield Finding(Kind.VOLUME_BACKUP, WARNING, name, text, remedy, alert_subject=alert_subject)
 
 

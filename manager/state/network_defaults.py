@@ -1,6 +1,6 @@
 """Applies the cluster's settings to overlay networks: encryption and IPv6.
 
-The settings are recorded in each network's spec, so nodes of earlier releases follow them too.
+The settings are recorded in each network's spec.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ class _Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class _Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Holds one log entry. Older releases ignore trailing fields that they do not know."""
+    """Holds one log entry. A release ignores trailing fields that it does not know."""
 
     at: datetime
     changes: list[_Change]

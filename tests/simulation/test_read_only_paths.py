@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Cluster, ContainerSpec, Node, ServiceSpec, TaskSpec
-from common.model.feature_gates import HOST_PATH_REPORTS
 from common.model.service import Placement
 from common.model.shared import Mount
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
@@ -201,28 +200,6 @@ def test_volume_moves_on_request_to_a_node_without_the_path() -> None:
     sim, volume = start_replicated("b")
     report(sim, a=PATH_NON_EMPTY, b=PATH_MISSING)
     sim.commit(*move_volume(sim.view, "data", "b"))
-    run_rounds(volume)
-    assert volume.writers() == {"b"}
-
-
-def downgrade(sim: Simulation, id: str) -> None:
-    node = sim.view.get(Node, id)
-    features = [feature for feature in node.description.features if feature != HOST_PATH_REPORTS]
-    sim.commit(PutObject(replace(node, description=replace(node.description, features=features))))
-
-
-@pytest.mark.parametrize("own", [PATH_NON_EMPTY, UNREPORTED])
-@pytest.mark.parametrize("event", [lose_power, drain])
-def test_task_and_volume_move_to_a_node_of_an_earlier_release(own: str, event: Callable[[Simulation], None]) -> None:
-    stateless = start_on_a(site(), "b")
-    replicated, volume = start_replicated("b")
-    for sim in (stateless, replicated):
-        downgrade(sim, "b")
-        report(sim, a=own)
-        event(sim)
-
-    stateless.advance(60)
-    assert serving_nodes(stateless) == {"b"}
     run_rounds(volume)
     assert volume.writers() == {"b"}
 

@@ -68,8 +68,8 @@ class RemoteManagers(Protocol):
     def leader(self) -> str | None:
         """Return the leader's host:port, "" if this manager is the leader, or None if the leader is unknown."""
 
-    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck | None:
-        """Forward the heartbeats of `nodes` to the remote leader. Return None if it runs an older release. Raises Unavailable."""
+    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck:
+        """Forward the heartbeats of `nodes` to the remote leader. Raises Unavailable."""
 
     async def call_leader(self, method: str, path: str, body: bytes, timeout: float) -> bytes:
         """Send a request to the remote leader, with a timeout of `timeout` seconds. Raises Unavailable."""
@@ -107,7 +107,7 @@ class NoRemoteManagers:
     def leader(self) -> str | None:
         return "" if self._store.is_leader() else None
 
-    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck | None:
+    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck:
         raise Unavailable("the cluster has no other managers")
 
     async def call_leader(self, method: str, path: str, body: bytes, timeout: float) -> bytes:
@@ -160,11 +160,11 @@ class RemoteManagersClient:
         async with self._client, self._heartbeat_client:
             yield
 
-    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck | None:
+    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck:
         response = await self._call_leader(
             self._heartbeat_client, "POST", HEARTBEATS_PATH, msgspec.msgpack.encode(NodeIdList([*nodes])), timeout
         )
-        return msgspec.msgpack.decode(response, type=LeaderHeartbeatAck) if response else None
+        return msgspec.msgpack.decode(response, type=LeaderHeartbeatAck)
 
     async def call_leader(self, method: str, path: str, body: bytes, timeout: float) -> bytes:
         return await self._call_leader(self._client, method, path, body, timeout)

@@ -206,10 +206,7 @@ def _refresh_placement(view: StoreView, placement: VolumePlacement) -> VolumePla
 
 
 def _next_spec(view: StoreView, placement: VolumePlacement) -> VolumePlacementSpec:
-    """Return the spec that the services declare.
-
-    The timeout of an unreachable primary does not shrink, because a leader of version 0.6.0 would ignore `timeout_change`.
-    """
+    """Return the spec that the services declare, except that the timeout of an unreachable primary does not shrink."""
     spec = desired_placement_spec(view, placement.spec.name) or placement.spec
     if not is_node_ready(view, placement.primary):
         return replace(spec, failover_after=max(spec.failover_after, placement.spec.failover_after))

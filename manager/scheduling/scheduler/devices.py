@@ -26,7 +26,7 @@ GPU_RESOURCE_KIND = "gpu"
 
 
 class DeviceFilter:
-    """Requires the node to have the requested devices. Nodes of an earlier release do not list theirs, and are accepted."""
+    """Requires the node to have the requested devices. A node that has not reported its devices is accepted."""
 
     fixed = True
 

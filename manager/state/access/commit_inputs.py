@@ -3,7 +3,7 @@
 Apart from the repository, a commit uses the stored variables, and the last deploy's choice of files and its images. Any of them can
 decide what gets access to a host, so commits have that user's role until an admin approves (manager/stacks/gitops/gitops.py).
 
-What has changed is recorded only for the review (manager/stacks/gitops/review.py). Version 0.7.0 drops those records, and they then
+What has changed is recorded only for the review (manager/stacks/gitops/review.py). Version 0.7.0 dropped those records, and they
 stay unknown until the approval.
 """
 

@@ -57,7 +57,7 @@ def find_pull_error(node: Node, service_ids: Iterable[str]) -> str | None:
 
 
 def _has_image(node: Node, service_id: str, version: Version) -> bool:
-    """Return whether the node has confirmed the image. One that cannot do so only has to report no pull and no error."""
+    """Return whether the node has confirmed the image. One that has not reported any only has to report no pull and no error."""
     confirmed = node.description.standby_versions
     if confirmed is None:
         return not lacks_standby_image(node, service_id)

@@ -22,7 +22,7 @@ def is_stateless(view: StoreView, service: Service, task: Task) -> bool:
     if status.stateless:
         return True
     if status.container_status:
-        return status.has_writable_mount is False  # an older worker leaves it unknown
+        return status.has_writable_mount is False  # unknown in a status that an earlier release stored
 
     template = task_spec(view, task) or service.spec.task_template
     container = template.container_spec

@@ -83,7 +83,7 @@ def find_mount_of_image(view: StoreView, stack: Stack, volume: str, image: str) 
 
 
 def find_current_mount(view: StoreView, stack: Stack, volume: str) -> Mount | None:
-    """Return a mount with the volume's generation. Direct updates and older managers can leave none."""
+    """Return a mount with the volume's generation. Direct updates can leave none, as did earlier releases."""
     generation = stack.files.get(volume)
     return find_mount_of_image(view, stack, volume, generation.image) if generation else None
 

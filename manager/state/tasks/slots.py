@@ -338,7 +338,7 @@ def task_uptime(service: Service, task: Task) -> timedelta:
         return status.timestamp - status.up_since
     if status.state == TaskState.REJECTED or not status.healthy:
         return timedelta()
-    # Older workers do not report `up_since`.
+    # A status that an earlier release stored has no `up_since`.
     return max(status.timestamp - task.created_at - restart_delay(service), timedelta())
 
 

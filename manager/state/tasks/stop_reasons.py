@@ -24,7 +24,7 @@ def task_stop_reason(task: Task) -> str:
 
 
 def reason_for_ended_task(status: TaskStatus) -> str:
-    """Return why a task reached a terminal state that no manager requested. Workers of earlier releases report no reason."""
+    """Return why a task reached a terminal state that no manager requested. It is inferred if the status has none."""
     if status.stop_reason:
         return status.stop_reason
     inferred = _BY_STATUS_REASON.get(status.reason) or _BY_STATE.get(status.state, StopReason.EXITED)

@@ -318,7 +318,7 @@ def select_inheritable(service: Service, volumes: Iterable[AnonymousVolume]) -> 
 def _volumes_with_data(service: Service, slot: int, node: Node) -> list[str]:
     if ONE_OFF_LABEL in service.spec.labels or service.spec.schedule:
         return []  # no later task inherits them
-    if node.description.anonymous_volumes is None:  # an earlier release does not report them
+    if node.description.anonymous_volumes is None:  # not reported
         return sorted(mount.target for mount in _mounts(service) if mount.anonymous)
     return sorted({volume.path for volume in inherited_volumes(service, slot, node) if volume.has_data})
 

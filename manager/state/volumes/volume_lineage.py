@@ -247,7 +247,7 @@ def _follow_primary(view: StoreView, placement: VolumePlacement) -> VolumePlacem
     primary = view.get(Node, placement.primary)
     if primary is None or primary.description.from_backup:
         return placement
-    if primary.description.volume_copies is None:  # an earlier release
+    if primary.description.volume_copies is None:  # not reported, or too many
         state = placement.states.get(primary.id, VolumeState())
         return replace(placement, lineage="", chosen=placement.chosen and state.epoch != placement.epoch)
     local = copies_on_node(primary, placement.spec.name)

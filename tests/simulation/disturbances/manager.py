@@ -96,7 +96,7 @@ class _OtherManagers(NoRemoteManagers):
             return ""
         return f"{leader.host}:{MANAGER_PORT}" if leader and self._consensus.knows_leader(self._log) else None
 
-    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck | None:
+    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck:
         assert self._consensus.leader is not None
         leader = self._managers[self._consensus.leader.host]
         try:

@@ -23,9 +23,7 @@ async def store() -> AsyncIterator[StateStore]:
         yield opened
 
 
-def relay_heartbeat(
-    acks: HeartbeatAcks, heartbeat: SessionHeartbeat, at: float, receipt: LeaderHeartbeatAck | None
-) -> float:
+def relay_heartbeat(acks: HeartbeatAcks, heartbeat: SessionHeartbeat, at: float, receipt: LeaderHeartbeatAck) -> float:
     acks.record_heartbeat(heartbeat, at)
     acks.record_leader_receipt(acks.take_pending(), receipt)
     return heartbeat.acked_at
@@ -74,10 +72,6 @@ async def test_new_leader_does_not_ack_heartbeats_from_an_earlier_term(store: St
         )
         == 0.0
     ), "the manager is not the leader yet"
-
-
-async def test_leader_on_older_release_acks_no_heartbeats(store: StateStore) -> None:
-    assert relay_heartbeat(HeartbeatAcks(store, FakeClock()), SessionHeartbeat(), 1.0, None) == 0.0
 
 
 async def test_leader_also_needs_quorum_to_ack_its_own_sessions(store: StateStore) -> None:

@@ -17,6 +17,7 @@ from manager.dispatcher.liveness import (
 )
 from manager.dispatcher.node_registration import NodeRegistrar
 from manager.dispatcher.readiness import FAILURE_TOLERANCE, ManagerReadiness
+from manager.dispatcher.remote.managers import LeaderHeartbeatAck
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
@@ -43,10 +44,11 @@ class FakePeerManagers:
     def leader(self) -> str | None:
         return self.leader_address
 
-    async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> None:
+    async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> LeaderHeartbeatAck:
         if self.partitioned:
             raise Unavailable("partitioned")
         self.forwarded.append([*nodes])
+        return LeaderHeartbeatAck(term=0, received_at=0.0, confirmed_at=0.0, revision=0)
 
     async def has_session(self, node_id: str, instance: str) -> bool:
         return False

@@ -417,7 +417,7 @@ async def test_every_node_receives_the_read_only_host_paths_while_a_service_moun
     assert worker.receive_update()[0].host_paths == {"/etc/site": True}
 
     await harness.commit(DeleteObject(harness.store.view().get(Service, "site")))
-    assert worker.receive_update()[1] == {"host_paths": ["/etc/site"]}
+    assert worker.receive_update()[1] == {"host_paths": ["/etc/site"], "standby": ["site"]}
 
 
 async def test_node_is_asked_for_writable_paths_and_local_images(harness: AssignmentsHarness) -> None:
