@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
@@ -48,41 +49,47 @@ class ContentUpload:
     stages: str = ""
 
     def post(
-        self, path: str, query: Mapping[str, Any], headers: Mapping[str, str] | None = None, preamble: bytes = b""
-    ) -> DaemonResponse | None:
-        """Post the tree. Return None if the daemon accepts only an archive. Raises CliError and FileChanged."""
-        scope = {"stack": self.stack, "tree": self.name.encode(errors="backslashreplace").decode()}
-        contents = [*{entry.digest: entry for entry in self.tree.entries if entry.size}.values()]
-        try:
-            missing = self._find_missing(contents, scope)
-        except ApiError as error:
-            if error.status in (403, 404):  # a deploy user without a stack, or 0.2.0
-                return None
-            raise
+        self,
+        path: str,
+        missing: Sequence[TreeEntry],
+        query: Mapping[str, Any],
+        headers: Mapping[str, str] | None = None,
+        preamble: bytes = b"",
+    ) -> DaemonResponse:
+        """Post the tree, with the content that `find_missing` has returned. Raises CliError and FileChanged."""
 
         def send(entries: Sequence[TreeEntry]) -> DaemonResponse:
             body = chain([preamble], compress_chunks(self._encode_transfer(entries)))
-            return self.client.stream("POST", path, query={**query, **scope}, body=body, headers=headers)
+            return self.client.stream("POST", path, query={**query, **self._scope}, body=body, headers=headers)
 
         try:
             return send(missing)
         except ApiError as error:
             if error.status != 409:
                 raise
-        return send(contents)  # a prune or a concurrent upload changed the store
+        return send(self._contents)  # a prune or a concurrent upload changed the store
 
-    def _find_missing(self, contents: Sequence[TreeEntry], scope: dict[str, str]) -> list[TreeEntry]:
-        prefixes = b"".join(entry.digest[:PREFIX_SIZE] for entry in contents)
-        missing = self._query_missing(MISSING_CONTENT_PATH, scope, prefixes, contents)
+    def find_missing(self) -> list[TreeEntry]:
+        """Return the content that the daemon lacks. Raises CliError."""
+        prefixes = b"".join(entry.digest[:PREFIX_SIZE] for entry in self._contents)
+        missing = self._query_missing(MISSING_CONTENT_PATH, self._scope, prefixes, self._contents)
         if not self.image or sum(entry.size for entry in missing) < _MIN_RECOVERED_SIZE:
             return missing
 
         request = b"".join(SIZED_PREFIX.pack(entry.size % SIZE_MODULUS, entry.digest) for entry in missing)
-        query = {**scope, "image": self.image, "stages": self.stages}
+        query = {**self._scope, "image": self.image, "stages": self.stages}
         try:
             return self._query_missing(RECOVER_CONTENT_PATH, query, request, missing)
         except ApiError:  # the image may have been lost with a node, and this upload replaces it
             return missing
+
+    @property
+    def _scope(self) -> dict[str, str]:
+        return {"stack": self.stack, "tree": self.name.encode(errors="backslashreplace").decode()}
+
+    @cached_property
+    def _contents(self) -> list[TreeEntry]:
+        return [*{entry.digest: entry for entry in self.tree.entries if entry.size}.values()]
 
     def _query_missing(
         self, path: str, query: dict[str, str], body: bytes, contents: Sequence[TreeEntry]

@@ -35,7 +35,7 @@ def run_with_data_loss_check(client: DaemonClient, plan_path: str, action: Calla
 def force_new_cluster(client: DaemonClient, request: Mapping[str, Any]) -> InitResultJson:
     """Make the daemon the only manager. The result names the data that the other managers had."""
     response: InitResultJson | str = client.post("/swarm/init", {**request, "ForceNewCluster": True}, warnings="1")
-    if isinstance(response, str):  # from an earlier release
+    if isinstance(response, str):  # from Docker Engine
         return {"NodeID": response, "Warnings": []}
     return response
 
@@ -49,5 +49,5 @@ def _plan_warnings(client: DaemonClient, path: str) -> list[str]:
     try:
         plan: DataLossWarningsJson = client.get(path)
         return plan["Warnings"]
-    except ApiError:  # an older daemon lacks the endpoint, and the action reports any other error
+    except ApiError:  # Docker Engine lacks the endpoint, and the action reports any other error
         return []

@@ -47,7 +47,7 @@ class ApiError(CliError):
     """The daemon rejected a request.
 
     `reason` is the daemon's message, `status` the HTTP status, and `response_body` the decoded body if it is JSON.
-    Decisions read `code`, such as an `ErrorCode`.
+    Decisions read `code`, such as an `ErrorCode`. Docker Engine sends none, so its message decides.
     """
 
     def __init__(
@@ -69,8 +69,7 @@ class BuildError(CliError):
     """A build failed after its response had started. `code` is as in ApiError."""
 
     def __init__(self, message: str, exit_code: int, code: str) -> None:
-        super().__init__(message, exit_code)
-        self.code = code or infer_error_code(message)
+        super().__init__(message, exit_code, code=code)
 
 
 class ConnectError(CliError):

@@ -7,5 +7,5 @@ from typing import Any
 
 
 def is_development_node(info: Mapping[str, Any]) -> bool:
-    """Return whether the daemon runs with the `dev` setting. Docker and earlier releases omit the field."""
+    """Return whether the daemon runs with the `dev` setting. Docker Engine omits the field."""
     return info.get("Development") is True

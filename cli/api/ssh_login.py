@@ -200,8 +200,6 @@ def describe_daemon_failure(destination: SshDestination, result: RemoteExit) -> 
             "install it with `shoal cluster add`, or for a new cluster with `shoal cluster create`. "
             f"If a distribution upgrade removed its Python, repair it with `shoal cluster upgrade {destination}`"
         )
-    if "dial-stdio" in result.errors:
-        return f"Shoal on {destination} is too old for ssh:// addresses: run `shoal cluster upgrade {destination}`"
     if "Traceback (most recent call last)" in result.errors:
         cause = result.errors.splitlines()[-1]
         return f"Shoal on {destination} cannot start ({cause}): repair it with `shoal cluster upgrade {destination}`"

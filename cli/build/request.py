@@ -13,6 +13,7 @@ from socket import gethostname
 from typing import Any, NamedTuple
 
 from cli.api.client import DaemonClient
+from cli.api.errors import ApiError
 from cli.api.response import DaemonResponse
 from cli.build.context import open_build_context
 from cli.build.context_tree import ContextTree, is_large_context, scan_contexts
@@ -45,7 +46,7 @@ class BuildSources(NamedTuple):
 class ContextUpload:
     """Describes how to send a scanned context. `was_used` stays False if the build had to send an archive instead.
 
-    `cache_image` is an earlier result of the same build. Daemons up to 0.2.0 do not get it, because they would reuse stale steps.
+    `cache_image` is an earlier result of the same build.
     `stages` names the service if other managers should be able to reuse its stages.
     """
 
@@ -122,10 +123,19 @@ def _start_from_content(
         client, upload.stack, upload.name, tree.files, upload.show_progress, upload.cache_image, upload.stages
     )
     try:
-        response = content.post(BUILD_FROM_CONTENT_PATH, query, headers, encode_transfer_record(tree.dockerfile))
+        missing = content.find_missing()
+    except ApiError as error:
+        if error.status not in (403, 404):  # a deploy user without a stack, or Docker Engine
+            raise
+        return None
+
+    try:
+        response = content.post(
+            BUILD_FROM_CONTENT_PATH, missing, query, headers, encode_transfer_record(tree.dockerfile)
+        )
     except FileChanged:
         return None  # an archive takes each file as it is at that moment
-    upload.was_used = response is not None
+    upload.was_used = True
     return response
 
 

@@ -100,7 +100,7 @@ class PortForwarder:
             self._open(0).close()
         except ApiError as error:
             if error.code == ErrorCode.UNKNOWN_ENDPOINT:
-                raise CliError(f"the node that runs {self._name} does not support port-forward: upgrade it") from None
+                raise CliError("port-forward requires a Shoal daemon") from None
             if error.status != 400:
                 raise
 

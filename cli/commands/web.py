@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cli.api.errors import CliError
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import Decorator
@@ -157,7 +156,7 @@ def update(
         "DNSSettings": dns_settings,
         "Trusted": [network for network in trusted if network] if trusted else None,
         "ProxyProtocol": proxy_protocol and proxy_protocol == "on",
-        "HealthPort": _parse_health_port(session, health_port),
+        "HealthPort": _parse_health_port(health_port),
         **route_labels_setting(labels),
     }
     changes = {field: value for field, value in changes.items() if value is not None}
@@ -178,11 +177,9 @@ def _fetch_settings(session: CliSession) -> WebSettingsJson:
     return settings
 
 
-def _parse_health_port(session: CliSession, text: str | None) -> int | None:
+def _parse_health_port(text: str | None) -> int | None:
     if text is None:
         return None
     if text and not (text.isascii() and text.isdecimal() and len(text) <= MAX_PORT_DIGITS):
         raise click.UsageError(f"invalid health port {text!r}: expected a port number, or 0 to disable it")
-    if "HealthPort" not in _fetch_settings(session):
-        raise CliError("the cluster runs an older release that has no health URL: run `shoal cluster upgrade` first")
     return int(text or 0)

@@ -51,4 +51,4 @@ def requests(session: CliSession, form: str, no_trunc: bool, hostname: str) -> N
         minor=("Node", "Service", "Method"),
     )
     if missing := escape_control_chars(", ".join(response["Missing"])):
-        echo(f"WARNING: the list omits nodes that are unreachable or run an older release: {missing}", err=True)
+        echo(f"WARNING: the list omits nodes that are unreachable: {missing}", err=True)

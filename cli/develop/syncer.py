@@ -19,9 +19,7 @@ from cli.api.execs import wait_exec_exit_code
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.copy.pack import tar_member
 from cli.develop.changes import NEVER_SYNCED, PendingFileSync
-from cli.develop.older_nodes import find_changed_mounts
 from cli.develop.targets import FileSyncTarget
-from cli.names.older_managers import is_older_manager_error
 from cli.terminal.frames import StdioFrameDecoder
 from common.aio.backoff import Backoff
 from common.protocol.synced_files import REPLICATED_VOLUMES_HEADER
@@ -31,7 +29,6 @@ if TYPE_CHECKING:
 
 _STARTUP_FAILURE_WINDOW = 10.0  # seconds after the first sync in which a failure is blamed on missing files
 _SYNC_SEMAPHORE = BoundedSemaphore(32)  # limits how many containers sync concurrently
-_UNRECORDED_WARNING = "the cluster runs an older release, so only `shoal up --force-recreate` restores synced files"
 ExecHook = dict[str, Any]
 
 
@@ -122,7 +119,7 @@ class ContainerFileSyncer:
 
     def _sync_files(self, files: Mapping[str, str], roots: Collection[str]) -> None:
         uploads, removals = _split_uploads_and_removals(files, roots)
-        version = self._prepare_restore(files) if self._is_remote and files else None
+        version = self._record_sync() if self._is_remote and files else None
         path = object_path("containers", self._id, "archive")
         try:
             if removals:
@@ -145,32 +142,16 @@ class ContainerFileSyncer:
         for volume in volumes:
             self._warn_once(f"after a failover, `shoal up` cannot restore the files synced into volume {volume}")
 
-    def _prepare_restore(self, files: Mapping[str, str]) -> int | None:
-        """Record the sync, or warn that a deploy cannot undo it, and return the task's service version. Raises CliError."""
-        recorded = self._record_sync()
-        if recorded is None or not recorded["RestoresMounts"]:
-            for mount in sorted(find_changed_mounts(self._client, self._id, files)):
-                self._warn_once(f"a node runs an older release, so `shoal up` cannot restore the mount at {mount}")
-        if recorded is None:
-            self._warn_once(_UNRECORDED_WARNING)
-            return None
-        return recorded["Version"]
-
     def _warn_once(self, text: str) -> None:
         if text not in self._warnings:
             self._report(f"{self._name}: WARNING: {text}")
         self._warnings.add(text)
 
-    def _record_sync(self) -> SyncRecordedJson | None:
-        """Have the managers record the sync, so that the next deploy replaces the task. Return None if they are too old."""
+    def _record_sync(self) -> int:
+        """Have the managers record the sync, so that the next deploy replaces the task. Return the task's service version."""
         path = CLUSTER_PATH + object_path("services", self.target.service, "synced")
-        try:
-            recorded: SyncRecordedJson = self._client.post(path, task=self.target.task)
-            return recorded
-        except ApiError as error:
-            if not is_older_manager_error(error):
-                raise
-            return None
+        recorded: SyncRecordedJson = self._client.post(path, task=self.target.task)
+        return recorded["Version"]
 
     def _fetch_container_state(self) -> str:
         return str(self._client.get(object_path("containers", self._id, "json"))["State"]["Status"])

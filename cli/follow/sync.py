@@ -37,7 +37,7 @@ def request_poll(
     """Return the build of the latest commit, or None if an earlier release deployed that commit. Raises CliError."""
     requested: SyncRequestedJson = client.post(stack_api_path(stack, "sync"), force=force, approve=approve, yes=yes)
     if yes:
-        _report_confirmation(stack, requested.get("ConfirmedCommit"))
+        _report_confirmation(stack, requested["ConfirmedCommit"])
 
     request = requested["Request"]
     while (state := fetch_builds(client, stack))["SyncsServed"] < request:
@@ -47,11 +47,7 @@ def request_poll(
     return state["Builds"][-1] if state["Builds"] else None
 
 
-def _report_confirmation(stack: str, commit: str | None) -> None:
-    if commit is None:
-        raise CliError(
-            "the manager runs an older release that does not support `stack sync --yes`, and syncs without it: upgrade it first"
-        )
+def _report_confirmation(stack: str, commit: str) -> None:
     if commit:
         echo(f"Letting blocked commit {format_commit(commit)} through", err=True)
     else:

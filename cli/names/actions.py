@@ -11,7 +11,6 @@ from cli.api.urls import CLUSTER_PATH, object_path
 from cli.escape import echo
 from cli.names.containers import running_tasks, task_container_id
 from cli.names.dependencies import sort_by_dependencies
-from cli.names.older_managers import is_older_manager_error, start_one_by_one, stop_one_by_one
 from cli.names.port_retries import PortRetries
 from cli.names.services import Service, is_one_off
 from cli.service.health import (
@@ -58,9 +57,7 @@ def _request_stop(client: DaemonClient, services: list[Service], timeout: int | 
     try:
         client.post(f"{CLUSTER_PATH}/services/stop", body)
     except ApiError as error:
-        if is_older_manager_error(error):
-            stop_one_by_one(client, services, timeout)
-        elif error.status == 404 and (remaining := _without_removed(client, services)) != services:
+        if error.status == 404 and (remaining := _without_removed(client, services)) != services:
             # The job of a one-off command can disappear at any time.
             _request_stop(client, remaining, timeout, is_named=is_named)
         else:
@@ -83,15 +80,10 @@ def report_skipped_jobs(response: ServicesStartedJson) -> None:
         echo(note, err=True)
 
 
-def fetch_skipped_jobs(client: DaemonClient, services: list[Service], scope: StartScope) -> ServicesStartedJson | None:
-    """Ask which of the services must not start. Return None if the manager is too old to decide."""
+def fetch_skipped_jobs(client: DaemonClient, services: list[Service], scope: StartScope) -> ServicesStartedJson:
+    """Ask which of the services must not start."""
     body = {"Services": _ids(_without_one_offs(services)), **scope.to_json()}
-    try:
-        response: ServicesStartedJson = client.post(f"{CLUSTER_PATH}/services/plan-start", body)
-    except ApiError as error:
-        if is_older_manager_error(error):
-            return None
-        raise
+    response: ServicesStartedJson = client.post(f"{CLUSTER_PATH}/services/plan-start", body)
     return response
 
 
@@ -105,13 +97,7 @@ def request_start(
     body: dict[str, object] = {"Services": _ids(services), "RunSkipped": run_skipped}
     if scope:
         body |= scope.to_json()
-    try:
-        response: ServicesStartedJson = client.post(f"{CLUSTER_PATH}/services/start", body)
-    except ApiError as error:
-        if not is_older_manager_error(error):
-            raise
-        start_one_by_one(client, services)
-        return services
+    response: ServicesStartedJson = client.post(f"{CLUSTER_PATH}/services/start", body)
     report_skipped_jobs(response)
     return [service for service in services if service["ID"] not in response["Skipped"]]
 

@@ -80,12 +80,8 @@ def _is_blocking(dependency: Mapping[str, Any]) -> bool:
     return bool(dependency.get("Required", True)) and dependency.get("Condition") != "completed"
 
 
-def list_dependency_keys(service: Service, *, only_blocking: bool = False) -> list[str]:
-    dependencies = service["Spec"].get("DependsOn") or ()
-    return [dependency["Service"] for dependency in dependencies if _is_blocking(dependency) or not only_blocking]
-
-
 def _dependency_names(service: Service, *, only_blocking: bool = False) -> list[str]:
     stack = service_stack_name(service)
-    keys = list_dependency_keys(service, only_blocking=only_blocking)
+    dependencies = service["Spec"].get("DependsOn") or ()
+    keys = [dependency["Service"] for dependency in dependencies if _is_blocking(dependency) or not only_blocking]
     return [cluster_service_name(stack, key) for key in keys] if stack else keys

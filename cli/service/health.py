@@ -9,7 +9,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.service.progress import current_tasks
 from common.compose.names import STACK_LABEL
-from common.older_messages import infer_failed_task, infer_reason, infer_task_reason
+from common.older_messages import infer_reason
 
 Service = dict[str, Any]
 # in ServiceHealth's field order
@@ -83,7 +83,6 @@ def fetch_service_health(
 
 def _service_health(client: DaemonClient, service: Service) -> ServiceHealth:
     if reported := service.get("Health"):
-        reported = {**reported, "Cause": read_health_cause(service)}
         fields = zip(ServiceHealth._fields, _HEALTH_KEYS, strict=True)
         return ServiceHealth(**{name: reported[key] for name, key in fields if key in reported})
     # Docker's managers do not report health, so derive it from the tasks.
@@ -101,20 +100,21 @@ def _service_health(client: DaemonClient, service: Service) -> ServiceHealth:
 
 def read_health_cause(service: Service) -> str:
     health = service.get("Health") or {}
-    return str(health["Cause"]) if "Cause" in health else infer_reason(health.get("Why", ""))
+    return str(health.get("Cause", ""))
 
 
 def read_task_reason(status: dict[str, Any]) -> str:
-    return status.get("Reason") or infer_task_reason(status.get("Message", ""), status.get("Err", ""))
+    return str(status.get("Reason", ""))
 
 
 def read_failed_task(service: Service) -> str:
     """Return the ID of the task that failed the service's last update, or ""."""
     update = service.get("UpdateStatus") or {}
-    return update.get("FailedTask") or infer_failed_task(update.get("Message", ""))
+    return str(update.get("FailedTask", ""))
 
 
 def read_update_reason(service: Service) -> str:
+    """Managers report the code only together with a failed task, so the message decides otherwise."""
     update = service.get("UpdateStatus") or {}
     return update.get("Reason") or infer_reason(update.get("Message", ""))
 

@@ -110,7 +110,7 @@ class StatusReport:
 
     def _maintenance_section(self) -> list[str]:
         lines = []
-        for service in self._status["Services"]:  # 0.4.0 sends neither field
+        for service in self._status["Services"]:
             if service.get("Maintenance"):
                 lines.append(f"Maintenance: until `shoal service maintenance off {service['Name']}`")
             addresses = service.get("MaintenanceRoutes", ())
@@ -306,7 +306,7 @@ def _format_lag(seconds: float | None) -> str:
 
 
 def _describe_serving(deploy: DeployStatusJson) -> list[str]:
-    """Name what serves. A stack without running services, or a manager of version 0.3.0, has only the last deploy's commit."""
+    """Name what serves. A stack without running services has only the last deploy's commit."""
     serving = deploy.get("Serving")
     if not serving:
         source = describe_source(deploy.get("Source"))

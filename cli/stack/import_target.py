@@ -12,7 +12,7 @@ from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.env_import import print_import_note
 from cli.compose.find import ComposeProjectOptions, ProjectLoader
-from common.compose.variables import DOTENV, StoredVariables
+from common.compose.variables import StoredVariables
 from common.composefile.env_files import EnvFile, find_env_files
 from common.composefile.env_import.target import ImportTarget, build_import_target, match_file_name, resolve_named_file
 from common.errors import InvalidArgument
@@ -27,11 +27,6 @@ def find_import_target(
     client: DaemonClient, stack: str, stored: StoredVariables, path: str, named: str
 ) -> ImportTarget:
     """Return the file that --as has `named`, or else the one at `path` or with its name. Raises CliError."""
-    if stored.inherited is None:
-        if named not in ("", DOTENV):
-            raise CliError("a manager runs an older release that does not support --as: upgrade it first")
-        return ImportTarget()
-
     by_service = _list_project_env_files(stack, stored)
     listed = [file for files in by_service.values() for file in files]
     name = next((file.name for file in listed if file.path == os.path.abspath(path)), "")

@@ -20,14 +20,12 @@ from cli.escape import echo, escape_control_chars
 from cli.names.actions import StartScope, fetch_skipped_jobs, report_skipped_jobs
 from cli.names.dependencies import find_dependencies, find_dependents, find_restart_dependents
 from cli.names.services import Service, compose_service_name, is_one_off
-from cli.service.health import fetch_service_health, fetch_stopped_service_ids
-from cli.stack import older_manager_jobs
+from cli.service.health import fetch_stopped_service_ids
 from cli.stack.checkout.variables import fetch_stored_variables, with_stored_files
 from cli.stack.checks.finding import Finding
 from cli.stack.checks.removal import describe_removal
 from cli.stack.deployed.service_files import describe_project, describe_service_files
 from cli.stack.deployed.unread_files import UnreadDeclarations, describe_declaring_files, find_unread_declarations
-from common.compose.names import STACK_LABEL
 from common.compose.service_names import project_service_key
 from common.compose.variables import StoredVariables
 from common.errors import ShoalError
@@ -42,7 +40,6 @@ from common.service_selection import (
 from common.strict import advise_strict
 
 if TYPE_CHECKING:
-    from common.responses.services import ServicesStartedJson
     from common.responses.stacks import StackSummaryJson
 
 
@@ -74,18 +71,8 @@ class ServiceSelector:
             return services
 
         response = fetch_skipped_jobs(self._client, services, self.describe_start(named))
-        if response is None:
-            response = self._skip_jobs_for_older_manager(keys, named)
         report_skipped_jobs(response)
         return [service for service in services if service["ID"] not in response["Skipped"]]
-
-    def _skip_jobs_for_older_manager(self, keys: set[str], named: Sequence[Service]) -> ServicesStartedJson:
-        enabled = self._project.enabled.union(map(compose_service_name, named))
-        skipped = keys & older_manager_jobs.find_skipped_jobs(self._services, enabled, self._exited)
-        return {
-            "Skipped": [self._services[key]["ID"] for key in skipped],
-            "Notes": [older_manager_jobs.describe_skipped_jobs(skipped)] if skipped else [],
-        }
 
     @cached_property
     def _enabled_by_files(self) -> frozenset[str] | None:
@@ -255,19 +242,9 @@ class ServiceSelector:
             return frozenset(self._services)
 
         # Versions before 0.7.0 recorded no profiles, so a job runs again only for a service that depends on it.
-        lasting = self._services.keys() - self._exited
+        lasting = self._services.keys() - set(self._summary["ExitedServices"] or ())
         dependencies = find_dependencies([self._services[key] for key in lasting], self._listed, only_blocking=False)
         return frozenset(lasting.union(map(compose_service_name, dependencies)))
-
-    @cached_property
-    def _exited(self) -> set[str]:
-        reported = self._summary.get("ExitedServices")
-        if reported is not None:
-            return set(reported)
-        # Managers before 0.7.0 do not report whether a stopped service had exited.
-        states = fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"])
-        ended = (service for service, health in states if health.has_ended and health.desired)
-        return {compose_service_name(service) for service in ended if not service.get("Stopped")}
 
     @cached_property
     def _stored(self) -> StoredVariables:

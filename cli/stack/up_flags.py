@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
-from cli.api.urls import object_path
 from cli.compose.find import ComposeProject
 from cli.names.services import compose_service_name
 from cli.service.health import ServiceHealth, fetch_service_health
 from common.compose.names import STACK_LABEL
-from common.compose.service_names import cluster_service_name, is_pre_start_job
+from common.compose.service_names import is_pre_start_job
 from common.composefile.normalize import drop_dependencies
 
 if TYPE_CHECKING:
-    from common.responses.plans import Plan
+    pass
 
 PULL_POLICIES = ("always", "missing", "never")
 
@@ -45,19 +44,3 @@ def override_pull_policy(project: ComposeProject, policy: str) -> ComposeProject
 
     services = {name: override(service) for name, service in project.compose["services"].items()}
     return project._replace(compose=project.compose.with_services(services), pulls_always=policy == "always")
-
-
-def recreate_unchanged_tasks(client: DaemonClient, plan: Plan, names: Collection[str]) -> None:
-    """Force an update of the named services, and record that in the plan, if the manager ignored `Recreate` (0.2.0 and earlier)."""
-    full_names = {cluster_service_name(plan["Name"], name) for name in names}
-    for step in plan["Steps"]:
-        is_forced = any(field["Name"] == "ForceUpdate" for field in step.get("Fields", ()))
-        is_kept = step["Action"] in ("keep", "update") and not step.get("Restarts") and not is_forced
-        if step["Kind"] == "service" and step["Name"] in full_names and is_kept:
-            service = client.get(object_path("services", step["Name"]))
-            template = service["Spec"]["TaskTemplate"]
-            template["ForceUpdate"] = template.get("ForceUpdate", 0) + 1
-            path = object_path("services", service["ID"], "update")
-            client.post(path, service["Spec"], version=service["Version"]["Index"])
-            step["Action"] = "update"
-            plan["Changed"] = True

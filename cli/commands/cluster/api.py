@@ -34,9 +34,6 @@ _CONNECT_TIMEOUT = 5.0  # seconds
 def enable(session: CliSession, port: int | None) -> None:
     """All current and future managers listen, without a restart. Clients need TLS and a user's certificate or token."""
     client = session.client
-    address: AddressJson = client.get("/shoal/v1/address")
-    if "IsConfigured" not in address:
-        raise CliError("this manager runs an older release: run `shoal cluster upgrade` first")
     swarm = client.get("/swarm")
     port = choose_api_port(swarm["Spec"], port)
 

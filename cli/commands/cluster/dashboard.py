@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.session import CliSession
@@ -99,12 +98,7 @@ def status(session: CliSession) -> None:
 
 
 def _fetch_domain(client: DaemonClient, *, checks_dns: bool = False) -> DashboardDomainJson:
-    try:
-        domain: DashboardDomainJson = client.get(DOMAIN_PATH, check=checks_dns)
-    except ApiError as error:
-        if error.status == 404:
-            raise CliError("this manager runs an older release: run `shoal cluster upgrade` first") from None
-        raise
+    domain: DashboardDomainJson = client.get(DOMAIN_PATH, check=checks_dns)
     return domain
 
 

@@ -10,7 +10,7 @@ import click
 import msgspec
 from msgspec.structs import replace
 
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import ApiError
 from cli.commands.cluster.backup import DATA_PATH_OPTION, LISTEN_OPTION, read_passphrases
 from cli.commands.volume.backup import read_backup_key_file
 from cli.commands.volume.restore_warnings import print_warning, use_reserve_option
@@ -105,23 +105,17 @@ def recover(
     select_own_node(session, allow_standalone=not request.rehearse)
     announce_remote_target(session, "Cluster")
     should_prompt = is_interactive() and not (force or request.dry_run)
-    # An older daemon ignores these flags, which must be detected before it changes anything.
-    needs_plan = should_prompt or (_uses_backup_ids(request) and not request.dry_run)
-    if needs_plan and not _send_request(session, replace(request, dry_run=True), show_summary=True, is_preview=True):
-        return
     if should_prompt:
+        if not _send_request(session, replace(request, dry_run=True), show_summary=True, is_preview=True):
+            return
         confirm(
             False,
             "This node will run a copy of that cluster." if request.rehearse else _WARNING,
             "Nothing was changed.",
         )
-    _send_request(session, request, show_summary=not needs_plan)
+    _send_request(session, request, show_summary=not should_prompt)
     if not request.dry_run:
         follow_restored_cluster(session)
-
-
-def _uses_backup_ids(request: RecoverRequest) -> bool:
-    return request.rehearse or bool(request.backup_id)
 
 
 def _send_request(
@@ -137,8 +131,6 @@ def _send_request(
         for message in messages:
             if "aux" in message:
                 summaries.append(msgspec.convert(message["aux"], RecoverySummary))
-                if _uses_backup_ids(request) and not summaries[0].backup_id:
-                    raise CliError("this node's version supports neither --rehearse nor --backup-id: upgrade the node")
                 if show_summary:
                     _print_summary(summaries[0])
                     print(_REHEARSAL_NOTICE if request.rehearse else _RECOVERY_NOTICE, flush=True)

@@ -149,7 +149,7 @@ def push_builds(
 def _push_as(node: DeployTargetNode, image: Image, published: str, *, quiet: bool) -> None:
     """Leave the node's tag alone, because tasks with `pull_policy: missing` run the image that it names."""
     if not node.accepts_push_source:
-        raise CliError(f"cannot push {published}: `compose push` requires a newer daemon, so upgrade the node")
+        raise CliError(f"cannot push {published}: `compose push` requires a Shoal daemon")
 
     source = _ensure_local(node, image, quiet=quiet)
     reference = parse_reference(published).with_default_tag()

@@ -64,8 +64,8 @@ def logs(
     def print_container_logs(name: str) -> None:
         tty = client.get(object_path("containers", name, "json"))["Config"]["Tty"]
         with client.stream("GET", object_path("containers", name, "logs"), query=query) as response:
-            if grep and "shoal-filtered" not in response.headers:
-                raise CliError(f"--grep requires a newer daemon: upgrade the node that runs {name}")
+            if grep and "shoal-filtered" not in response.headers:  # Docker Engine ignores the parameter
+                raise CliError("--grep requires a Shoal daemon")
             copy = copy_raw_to_stdout if tty else demux_frames_to_stdio
             copy(response.chunks())
 

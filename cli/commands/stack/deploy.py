@@ -141,7 +141,7 @@ def deploy(
 def _warn_if_strict(client: DaemonClient, stack: str) -> None:
     try:
         setting: StrictJson = client.get(stack_api_path(stack, "strict"))
-    except ApiError:  # an older manager lacks the route, and the deploy reports any other cause
+    except ApiError:  # the deploy reports the cause
         return
     if setting["Strict"]:
         echo(f"WARNING: stack {stack} is strict, but that does not cover `stack deploy`. Use `shoal up`.", err=True)

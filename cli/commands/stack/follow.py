@@ -25,7 +25,6 @@ from cli.show.prompt import confirm, is_interactive
 from cli.stack.confirm.announce import announce_remote_target
 from common.follow_settings import merge_follow_settings
 from common.fs.gitsource import normalize_git_url
-from common.reasons import ErrorCode
 
 if TYPE_CHECKING:
     from common.responses.stacks import FollowedFilesJson, FollowedNameJson, StackDetailJson
@@ -126,8 +125,6 @@ def follow(
     if not project:
         name = _find_stack_name(session.client, name, request)
     announce_remote_target(session, "Stack", name)
-    if user or timeout is not None:
-        _check_builds_supported(session.client, name)
     _confirm_and_follow(session.client, name, request, headers)
     _print_commit_role(session.client, name)
 
@@ -150,12 +147,11 @@ def _confirm_and_follow(client: DaemonClient, stack: str, changes: Mapping[str, 
     print(f"Stack {stack} now follows the repository. Run `shoal stack sync {stack}` to watch its deployment.")
     if previous:
         _print_source_changes(stack, previous, settings)
-    if files := found.get("Files"):  # 0.4.0 returns only a name
+    if files := found.get("Files"):
         echo(f"Compose files: {', '.join(files)}")
 
 
 def _print_commit_role(client: DaemonClient, stack: str) -> None:
-    """Print nothing if the manager runs 0.6.0 or earlier."""
     with suppress(CliError):  # the stack already follows, so the command has succeeded
         deployed = _fetch_stack(client, stack)
         if deployed and (role := deployed.get("CommitRole")):
@@ -176,7 +172,7 @@ def _find_files(client: DaemonClient, stack: str, request: Mapping[str, Any]) ->
     try:
         found: FollowedFilesJson = client.post(stack_api_path(stack, "follow/name"), request, files=True)
     except ApiError as error:
-        # A repository can be followed before its first commit. The other statuses come from older managers, or recur.
+        # A repository can be followed before its first commit. The next request reports any other error.
         if error.status == 400:
             echo(f"WARNING: cannot list the compose files: {error.message}", err=True)
         return {}
@@ -204,13 +200,8 @@ def _confirm_warnings(warnings: Sequence[str]) -> None:
 
 
 def _find_stack_name(client: DaemonClient, default: str, request: Mapping[str, Any]) -> str:
-    try:
-        found: FollowedNameJson = client.post(stack_api_path(default, "follow/name"), request)
-        return found["Name"]
-    except ApiError as error:
-        if error.status != 404:
-            raise
-        return default  # the manager runs 0.3.0, or the next request reports the missing secret
+    found: FollowedNameJson = client.post(stack_api_path(default, "follow/name"), request)
+    return found["Name"]
 
 
 def _fetch_stack(client: DaemonClient, stack: str) -> StackDetailJson | None:
@@ -221,19 +212,6 @@ def _fetch_stack(client: DaemonClient, stack: str) -> StackDetailJson | None:
             raise
         return None
     return deployed
-
-
-def _check_builds_supported(client: DaemonClient, stack: str) -> None:
-    """Raise CliError if the manager runs version 0.2.0 or earlier, which would deploy without the restrictions."""
-    try:
-        client.get(stack_api_path(stack, "builds"))
-    except ApiError as error:
-        if error.status != 404:
-            raise
-        if error.code != ErrorCode.NO_SUCH_STACK:
-            raise CliError(
-                "the cluster runs an older release, which would ignore --user and --timeout: upgrade it first"
-            ) from None
 
 
 def _require_credentials(registries: Sequence[str]) -> dict[str, RegistryAuth]:

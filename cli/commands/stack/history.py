@@ -116,8 +116,8 @@ def _warn_about_ignored(log: bool, number: int | None, form: str, no_trunc: bool
 
 
 def _list_entries(stack: StackDetailJson, revisions: list[RevisionJson], form: str) -> list[Entry]:
-    """Return the entries, newest first. Scripts rely on one line per revision, and version 0.3.0 sends only those."""
-    entries = stack.get("History") or [_as_entry(revision, build=0) for revision in revisions]
+    """Return the entries, newest first. Scripts rely on one line per revision with --format."""
+    entries = stack["History"]
     if form not in ("", "table"):
         first_builds = {entry["Number"]: entry["Build"] for entry in reversed(entries)}
         entries = [_as_entry(revision, build=first_builds[revision["Number"]]) for revision in revisions]

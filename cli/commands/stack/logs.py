@@ -21,9 +21,9 @@ from cli.stack.arguments import stack_argument
 from cli.stack.watch.logs import ComposeLogPrefixer
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
+from common.reasons import ErrorCode
 
 SEARCH_PATH = "/shoal/v1/cluster/logs"
-_SEARCH_UNSUPPORTED_STATUSES = (403, 404, 409)  # how managers of an earlier release respond
 
 
 @click.command(cls=ShoalCommand, usage="[STACK]", examples=["shoal stack logs -f --tail 20 shop"])
@@ -60,7 +60,7 @@ def print_removed_logs(
     try:
         stream_logs(client, SEARCH_PATH, search, prefixer, details=bool(query.get("details")))
     except ApiError as error:
-        if error.status not in _SEARCH_UNSUPPORTED_STATUSES and not error.is_not_a_manager:
+        if error.code != ErrorCode.UNKNOWN_ENDPOINT and not error.is_not_a_manager:  # Docker Engine has no search
             raise
     if not prefixer.has_prefixed_task_line:
         raise not_found
@@ -88,10 +88,8 @@ def print_service_logs(
             print_stream(SEARCH_PATH, False, **({"stack": [match.stack]} if match.stack else {"service": names}))
             return
         except ApiError as error:
-            if error.status not in _SEARCH_UNSUPPORTED_STATUSES:
+            if error.code != ErrorCode.UNKNOWN_ENDPOINT or query.get("grep"):  # Docker Engine filters only by time
                 raise
-            if query.get("grep"):
-                raise CliError(f"--grep requires newer managers: upgrade the cluster ({error.reason})") from None
     if match.stack:
         print_stream(stack_api_path(match.stack, "logs"), False)
     elif query.get("follow") and len(match.services) > 1:

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
 from cli.api.urls import stack_api_path
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
@@ -37,16 +36,11 @@ def strict(session: CliSession, project: str | None, names: tuple[str, ...]) -> 
     """
     state, name = _split_arguments(names)
     stack = choose_stack_or_current(name, project)
-    try:
-        if state:
-            _change_setting(session, stack, is_strict=state == "on")
-        else:
-            setting: StrictJson = session.client.get(stack_api_path(stack, "strict"))
-            print("on" if setting["Strict"] else "off")
-    except ApiError as error:
-        if error.status != 404:
-            raise
-        raise CliError("the manager runs an older release that does not support strict stacks: upgrade it") from None
+    if state:
+        _change_setting(session, stack, is_strict=state == "on")
+    else:
+        setting: StrictJson = session.client.get(stack_api_path(stack, "strict"))
+        print("on" if setting["Strict"] else "off")
 
 
 def _split_arguments(arguments: tuple[str, ...]) -> tuple[str | None, str | None]:
@@ -72,7 +66,6 @@ def _change_setting(session: CliSession, stack: str, *, is_strict: bool) -> None
 
     print(f"Stack {stack} is strict.", flush=True)
     _warn_if_misspelled(session.client, stack)
-    echo("WARNING: clients before Shoal 0.8.0 ignore this setting. Upgrade those that deploy the stack.", err=True)
 
 
 def _warn_if_misspelled(client: DaemonClient, stack: str) -> None:

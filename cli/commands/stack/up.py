@@ -54,7 +54,6 @@ from cli.stack.previews import print_preview_summary
 from cli.stack.up_flags import (
     PULL_POLICIES,
     override_pull_policy,
-    recreate_unchanged_tasks,
     select_without_dependencies,
 )
 from cli.stack.up_options import UpOptions, parse_import_choice
@@ -287,9 +286,6 @@ def _selected_services(project: ComposeProject) -> list[str]:
 
 def _finish_commit(deployed: _Deployed, options: UpOptions) -> None:
     plan = deployed.plan
-    if recreated := options.select_recreated(_selected_services(deployed.project)):
-        recreate_unchanged_tasks(deployed.node.client, plan, recreated)
-
     if options.as_json or not options.import_project:  # the plan of an import has shown them
         print_plan_notes(plan)
     if options.as_json:

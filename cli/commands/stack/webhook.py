@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import click
 
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import CliError
 from cli.api.urls import stack_api_path
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
@@ -16,7 +14,6 @@ from cli.session import CliSession
 from cli.show.units import format_timestamp_age
 from cli.stack.arguments import stack_argument
 from cli.stack.confirm.announce import announce_remote_target
-from common.reasons import ErrorCode
 
 if TYPE_CHECKING:
     from common.responses.stacks import WebhookJson, WebhookSecretJson
@@ -33,8 +30,7 @@ def create(session: CliSession, name: str) -> None:
     The dashboard must have a domain. The secret is shown only once, and is all that the command writes to stdout.
     """
     announce_remote_target(session, "Stack", name)
-    with _explaining_older_manager():
-        issued: WebhookSecretJson = session.client.post(stack_api_path(name, "follow/webhook"))
+    issued: WebhookSecretJson = session.client.post(stack_api_path(name, "follow/webhook"))
     _print_secret(issued)
 
 
@@ -44,8 +40,7 @@ def create(session: CliSession, name: str) -> None:
 def rotate(session: CliSession, name: str) -> None:
     """Calls with the old secret fail immediately. Until the Git server has the new one, only polling finds new commits."""
     announce_remote_target(session, "Stack", name)
-    with _explaining_older_manager():
-        issued: WebhookSecretJson = session.client.post(stack_api_path(name, "follow/webhook/rotate"))
+    issued: WebhookSecretJson = session.client.post(stack_api_path(name, "follow/webhook/rotate"))
     _print_secret(issued)
 
 
@@ -54,8 +49,7 @@ def rotate(session: CliSession, name: str) -> None:
 @click.pass_obj
 def show(session: CliSession, name: str) -> None:
     """The command fails if the stack has no webhook."""
-    with _explaining_older_manager():
-        webhook: WebhookJson = session.client.get(stack_api_path(name, "follow/webhook"))
+    webhook: WebhookJson = session.client.get(stack_api_path(name, "follow/webhook"))
     if not webhook["Exists"]:
         raise CliError(f"stack {name} has no webhook: create one with `shoal stack webhook create {name}`")
 
@@ -70,8 +64,7 @@ def show(session: CliSession, name: str) -> None:
 def rm(session: CliSession, name: str) -> None:
     """The cluster keeps polling the repository."""
     announce_remote_target(session, "Stack", name)
-    with _explaining_older_manager():
-        session.client.delete(stack_api_path(name, "follow/webhook"))
+    session.client.delete(stack_api_path(name, "follow/webhook"))
     print(f"Stack {name} no longer has a webhook. Remove it from the Git server too.")
 
 
@@ -79,13 +72,3 @@ def _print_secret(issued: WebhookSecretJson) -> None:
     echo(f"URL: {issued['URL'] or _NO_DOMAIN}", err=True)
     echo("Have the Git server send push events to it as JSON, with this secret, which is shown only once:", err=True)
     print(issued["Secret"])
-
-
-@contextmanager
-def _explaining_older_manager() -> Iterator[None]:
-    try:
-        yield
-    except ApiError as error:
-        if error.code != ErrorCode.UNKNOWN_ENDPOINT:
-            raise
-        raise CliError("the manager runs an older release that does not support webhooks: upgrade it") from None

@@ -63,7 +63,7 @@ def ca(session: CliSession, /, detach: bool, quiet: bool, rotate: bool, **_: obj
 
     config["ForceRotate"] = _next_rotation_counter(session)
     query = {"returnTrustRoot": True} if session.endpoint.tls else {}
-    response = update_swarm(session, changes, **query) or {}  # empty before 0.8.0
+    response = update_swarm(session, changes, **query) or {}  # empty without `returnTrustRoot`, and from Docker Engine
     if detach:
         return
     with trusting_roots(session, response.get("TrustRoot", "")), explaining_cut_off(cut_off_caller):

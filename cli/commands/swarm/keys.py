@@ -95,15 +95,15 @@ def rotate_key(session: CliSession) -> None:
 
     Waits until all managers have the new key.
     """
-    if "KeyRotationInProgress" not in session.client.get("/swarm"):
-        raise CliError("Error: this manager's version does not support cluster key rotation: upgrade it first")
+    if "KeyRotationInProgress" not in session.client.get("/swarm"):  # Docker Engine would ignore the request
+        raise CliError("Error: cluster key rotation requires a Shoal daemon")
     update_swarm(session, {}, rotateClusterKey=True)
     started_at, last_text = time.monotonic(), ""
     while (swarm := session.client.get("/swarm"))["KeyRotationInProgress"]:
         pending, elapsed = swarm.get("KeyRotationAwaits") or [], time.monotonic() - started_at
         text = f"waiting for {', '.join(pending)} to receive the new key"
         if elapsed > WAIT_HINT_DELAY:
-            text += ": run `shoal swarm unlock` on locked managers, and upgrade those on an older release"
+            text += ": run `shoal swarm unlock` on locked managers"
         if pending and elapsed > WAIT_NOTICE_DELAY and text != last_text:
             last_text = text
             print(text, file=sys.stderr)

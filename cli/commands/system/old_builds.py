@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import CliError
 from cli.api.node_info import is_development_node
 from cli.escape import echo
 from common.development import OLD_BUILDS_COMMAND, OLD_BUILDS_PATH, PRUNE_BY_DIGEST_PATH
@@ -23,12 +23,7 @@ def fetch_old_builds(client: DaemonClient) -> OldBuildsJson:
             "only a development node deletes old builds: on a server, `shoal system prune -a` deletes their unpacked copies"
         )
 
-    try:
-        builds: OldBuildsJson = client.get(OLD_BUILDS_PATH)
-    except ApiError as error:
-        if error.status == 404:
-            raise CliError("this daemon does not support --old-builds: upgrade it, or omit the option") from None
-        raise
+    builds: OldBuildsJson = client.get(OLD_BUILDS_PATH)
     return builds
 
 
@@ -61,7 +56,7 @@ def delete_registry_builds(client: DaemonClient) -> int:
 
 def suggest_deleting_old_builds(client: DaemonClient) -> None:
     """Name the option on stderr, if it would free space."""
-    with suppress(CliError):  # the daemon may be a server or older, or its manager may be unavailable
+    with suppress(CliError):  # the daemon may be a server, or its manager may be unavailable
         count = len(fetch_old_builds(client)["Digests"])
         if count:
             builds = "1 build" if count == 1 else f"{count} builds"

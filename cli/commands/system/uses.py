@@ -63,7 +63,7 @@ _COLUMNS: Columns = {
 
 _REFERENCES_PATH = "/shoal/v1/cluster/references"
 _IDLE_REASONS = ("rollback", "scale-up", "repository", "previews")
-_UNAVAILABLE_STATUSES = (404, 406, 503)  # the daemon lacks the endpoint, or is not a manager
+_UNAVAILABLE_STATUSES = (404, 406, 503)  # the daemon is Docker Engine, or is not a manager
 _HEX_ID = re.compile(r"[0-9a-f]{64}")  # of an image, or the name of an anonymous volume
 _IMAGE_ID_PREFIX = re.compile(r"(sha256:)?[0-9a-f]{4,64}")  # a shorter word, such as db, is rarely meant as one
 _SERVICE_NAME_LABEL = "com.docker.swarm.service.name"

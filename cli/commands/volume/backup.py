@@ -77,13 +77,10 @@ def _post_with_progress(
     *,
     quiet: bool = False,
     hide_warnings: bool = False,
-) -> dict[str, Any]:
-    """Send a request, print its progress, and return the result in its `aux` messages."""
+) -> None:
+    """Send a request and print its progress."""
 
-    result: dict[str, Any] = {}
-
-    def collect_result(message: dict[str, Any]) -> dict[str, Any]:
-        result.update(message.get("aux") or {})
+    def filter_warning(message: dict[str, Any]) -> dict[str, Any]:
         if hide_warnings:
             message.pop("warning", None)
         return message
@@ -94,8 +91,7 @@ def _post_with_progress(
         body=json.dumps(request, separators=(",", ":")).encode(),
         content_type="application/json",
     ) as response:
-        print_progress_messages(map(collect_result, response.iter_json()), quiet=quiet)
-    return result
+        print_progress_messages(map(filter_warning, response.iter_json()), quiet=quiet)
 
 
 @click.command(
@@ -348,22 +344,19 @@ def check(
         _post_with_progress(session, "check", request)
         return
 
-    result = _test_restores(session, {**request, "Restore": True, "Volume": volume, "UseReserve": use_reserve})
-    if "Restored" not in result:
-        raise CliError(
-            "no backup was restored, because the node's version does not support --restore: upgrade the node"
-        )
+    _test_restores(session, {**request, "Restore": True, "Volume": volume, "UseReserve": use_reserve})
 
 
-def _test_restores(session: CliSession, request: dict[str, Any]) -> dict[str, Any]:
+def _test_restores(session: CliSession, request: dict[str, Any]) -> None:
     """On a terminal, skip the backups that may not fit, and ask before trying them too."""
     if not is_interactive():
-        return _post_with_progress(session, "check", request)
+        _post_with_progress(session, "check", request)
+        return
 
     try:
-        return _post_with_progress(session, "check", {**request, "RequireFit": True})
+        _post_with_progress(session, "check", {**request, "RequireFit": True})
     except ApiError as error:
         if SKIPPED_FOR_SPACE not in error.reason:
             raise
         confirm(False, f"{error.reason}\nThe test can run again without skipping any backup.", "The test has failed.")
-    return _post_with_progress(session, "check", request)
+        _post_with_progress(session, "check", request)

@@ -11,7 +11,6 @@ from cli.commands.volume.restore_warnings import print_warning
 from cli.escape import echo, escape_control_chars
 from cli.names.actions import POLL_INTERVAL, wait_until_started
 from cli.show.status_area import StatusLines
-from common.reasons import ErrorCode
 
 if TYPE_CHECKING:
     from common.responses.backups import RestoreIdJson, RestoreJson, RestoreStartedJson
@@ -21,14 +20,7 @@ RESTORE_IN_PLACE_PATH = "/shoal/v1/volumes/restore/in-place"
 
 def restore_in_place(client: DaemonClient, request: dict[str, Any], *, quiet: bool, is_confirmed: bool = False) -> None:
     volume = request["Volume"]
-    try:
-        begun: RestoreStartedJson = client.post(RESTORE_IN_PLACE_PATH, request)
-    except ApiError as error:
-        if error.code != ErrorCode.UNKNOWN_ENDPOINT:
-            raise
-        raise CliError(
-            "the daemon runs an older release without --in-place: upgrade it, or stop the services and use --rename-existing"
-        ) from None
+    begun: RestoreStartedJson = client.post(RESTORE_IN_PLACE_PATH, request)
 
     if not is_confirmed:
         for warning in begun.get("Warnings", ()):

@@ -32,7 +32,7 @@ class ProjectBases:
         self._node = node
         self._project = project._replace(only=())  # an unselected service with data can depend on a selected build
         self._builds = plan_builds(self._project) if project.only else builds
-        self._facts: Mapping[str, ServiceBasesJson] = plan.get("Bases", {})  # none from older managers
+        self._facts: Mapping[str, ServiceBasesJson] = plan.get("Bases", {})
         self._used: dict[str, dict[str, Any]] = {}  # by image ID, then by the base's name
 
     def encode_policy(self, name: str) -> str:

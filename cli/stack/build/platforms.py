@@ -30,7 +30,7 @@ _NOT_DEPLOYED: ServicePlatformJson = {
 
 
 class BuildPlatforms:
-    """Chooses the platform of each of the `builds`. Managers before 0.8.0 report no facts, so they build for their own."""
+    """Chooses the platform of each of the `builds`. Without facts about the nodes, the daemon builds for its own."""
 
     def __init__(
         self, node: DeployTargetNode, project: ComposeProject, builds: Mapping[str, ServiceImageBuild]

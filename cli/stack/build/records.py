@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, NamedTuple
 from cli.api.errors import ApiError
 from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProject
-from cli.names.older_managers import is_older_manager_error
 from cli.stack.build.images import target_image_name
 from cli.stack.build.inputs import BuildInputs
 from cli.stack.checkout.shared_images import built_image_name
@@ -66,7 +65,7 @@ def record_builds(
         try:
             node.client.post(stack_api_path(project.name, "images"), body, image=f"{image}@{digest}")
         except ApiError as error:
-            if not is_older_manager_error(error):
+            if error.status != 403:  # a deploy user can build in a project that is not one of the user's stacks
                 raise
 
 
@@ -140,7 +139,7 @@ class BuildRecords:
         try:
             response: ImageBuildsJson = self._node.client.get(stack_api_path(self._project.name, "images"), image=image)
         except ApiError as error:
-            if not is_older_manager_error(error):
+            if error.status != 403:  # a deploy user can build in a project that is not one of the user's stacks
                 raise
             return None
         return response

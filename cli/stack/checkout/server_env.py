@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import CliError
 from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.env_import import print_import_note
@@ -65,8 +65,7 @@ class ServerEnvFiles:
     def store(self) -> None:
         path = stack_api_path(self._stack, "variables")
         for file in self._files:
-            if file.values or self._stored.empty_files is not None:
-                self._client.post(path, file.build_update(self._stored, print_import_note))
+            self._client.post(path, file.build_update(self._stored, print_import_note))
 
     def _read_project_files(self) -> None:
         """The files of Compose's --env-file are stored even if they are committed, because later deploys need not name them."""
@@ -138,13 +137,8 @@ class ServerEnvFiles:
         return entry._replace(text=escape_dollars(known[entry.name]))
 
     def _fetch(self, *files: str) -> ProjectEnvFilesJson:
-        """Return a ProjectEnvFiles. The plan reports an older cluster, and a project that is missing or ambiguous."""
-        try:
-            found: list[ProjectEnvFilesJson] = self._client.get(_ENV_FILES_PATH, name=self._stack, file=[*files])
-        except ApiError as error:
-            if error.status != 404:
-                raise
-            return {}
+        """The plan reports a project that is missing or ambiguous."""
+        found: list[ProjectEnvFilesJson] = self._client.get(_ENV_FILES_PATH, name=self._stack, file=[*files])
         return found[0] if found else {}
 
 

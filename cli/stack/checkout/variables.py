@@ -27,7 +27,7 @@ from common.errors import InvalidArgument
 if TYPE_CHECKING:
     from common.responses.variables import StoredVariablesJson
 
-# An invalid name, and an older release. A deploy reports those that matter.
+# An invalid name, and Docker Engine. A deploy reports those that matter.
 _STATUSES_WITHOUT_VARIABLES = (400, 404)
 
 

@@ -80,20 +80,16 @@ class DeploymentSender:
         """Send the deployment and return its plan. The services that --no-recreate keeps are only started."""
         if self._options.one_off is None:
             body = {**body, "CheckedRevisions": self._stack.revision_ids}
+        if self._options.no_start:
+            body = {**body, "NoStart": True}
 
         plan: Plan = {"Name": self._stack.name, "Changed": False, "Steps": [], "Notes": []}
         if self._stack.sent_project:
-            plan = self._send_without_start(body) if self._options.no_start else self._send(body)
+            plan = self._send(body)
         self._start_kept_services(plan)
         if self._options.body:
             return plan  # `stack deploy` prints each step
         return with_notes(plan, describe_removed_services(plan))
-
-    def _send_without_start(self, body: DeploymentBody) -> Plan:
-        body = {**body, "NoStart": True}
-        if not self._send(body, dry_run=True).get("NoStart"):
-            raise CliError("the cluster runs an older release, which would start the services: upgrade it first")
-        return self._send(body)
 
     def _send(self, body: DeploymentBody, *, dry_run: bool = False) -> Plan:
         return send_deployment(

@@ -42,9 +42,7 @@ Files that containers wrote outside their volumes and mounts are not copied."""
 
 def add_import_steps(client: DaemonClient, project: ComposeProject, plan: Plan) -> Plan:
     """Have the node check and measure a planned import, and add it to the plan. Raises CliError if it would be refused."""
-    record = plan.get("Import")
-    if not record:
-        raise CliError("the cluster runs version 0.2.0, which cannot import: run `shoal cluster upgrade` first")
+    record = plan["Import"]
     report: ImportReportJson = client.post(_ADVANCE_PATH, record)
     if error := report.get("Error") or _compare_read_only_paths(project, record, report):
         raise CliError(f"cannot import project {plan['Name']}: {escape_control_chars(error)}")

@@ -50,8 +50,6 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
     head = f"{mark} {step['Kind']} {escape_control_chars(step['Name'])}"
     yield colorize(head, color) if should_use_color() else head
     fields = step.get("Shown") or step.get("Fields") or []
-    if action == "create" and "Shown" not in step:  # from an older manager
-        fields = [field for field in fields if field["Name"] in ("image", "deploy.replicas")]
     names = [escape_control_chars(field.get("DisplayName") or field["Name"]) for field in fields]
     width = max(map(len, names), default=0)
     for name, field in zip(names, fields, strict=True):

@@ -11,7 +11,6 @@ from cli.content_upload import ContentUpload
 from cli.escape import echo, escape_control_chars
 from cli.show.progress import with_progress_bar
 from cli.stack.deployed.path_plan import files_api_path
-from common.fs.file_tree import stream_tar
 from common.project_paths import display_path
 from common.projectfiles.archive import listing_to_tree
 from common.projectfiles.generation import FileDelivery
@@ -55,13 +54,7 @@ class ProjectFileSender:
             upload = ContentUpload(
                 self._client, self._stack, f"path {delivery.path}", tree, show_progress, delivery.deployed_image
             )
-            response = upload.post(FILES_FROM_CONTENT_PATH, query)
-            if response is None:  # 0.2.0
-                archive = show_progress(stream_tar(tree.entries, tree.read), 0)
-                response = self._client.stream(
-                    "POST", self._files_path, query=query, body=archive, content_type="application/x-tar"
-                )
-        response.close()
+            upload.post(FILES_FROM_CONTENT_PATH, upload.find_missing(), query).close()
         if delivery.combination:
             self._client.stream("POST", f"{self._files_path}/combine", query=delivery.combination).close()
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import ApiError
 from cli.api.urls import stack_api_path, with_query
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
 from cli.compose.find import ComposeProject
@@ -26,7 +26,7 @@ from common.compose.errors import ComposeError
 from common.compose.images import FOLLOW_ALL, KEEP_IF_STRICT, KEEP_OFFICIAL, UNBUILT_DIGEST
 from common.compose.names import Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
-from common.composefile.normalize import legacy_normalized_services, normalize_project
+from common.composefile.normalize import normalize_project
 from common.composefile.templates import build_variable_templates
 
 if TYPE_CHECKING:
@@ -41,8 +41,7 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
     """Build the request body. `built` holds (image, digest) for the services whose images were built here. Raises CliError."""
     project = checkout.project
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        local_node = stack.local_node
-        sections = normalize_project(project.compose, local_node)
+        sections = normalize_project(project.compose, stack.local_node)
         files = read_secrets_and_configs(project.compose, project.only)
     selected = project.only or sections["services"]
     shared = {
@@ -50,17 +49,13 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
     }
     built = {**shared, **built}
 
-    def prepare_services(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
-        services = with_built_image_mounts(project, services, built)
-        return {
-            name: _prepare_service(service, built.get(name) if name in selected else (service.get("image") or name, ""))
-            for name, service in services.items()
-        }
-
     images = {name: _pin_image(stack, name, digest) for name, (_, digest) in built.items()}
-    legacy = prepare_services(legacy_normalized_services(project.compose, sections, local_node))
     with_paths = stack.path_plan.project if stack.path_plan else sections
-    prepared = {**with_paths, "services": prepare_services(with_paths["services"])}
+    services = {
+        name: _prepare_service(service, built.get(name) if name in selected else (service.get("image") or name, ""))
+        for name, service in with_built_image_mounts(project, with_paths["services"], built).items()
+    }
+    prepared = {**with_paths, "services": services}
     templates = mark_untracked_secrets(checkout, build_variable_templates(project.compose))
     origin = {
         "Directory": project.files.directory,
@@ -83,7 +78,7 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
         origin["RemoveOrphans"] = True
     only = [*(stack.sent_project or project).only]
     inactive = [*project.inactive, *sorted(stack.spared_services)]
-    return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
+    return encode_deployment(prepared, files, Images=images, Only=only, Inactive=inactive, **origin)
 
 
 def _pin_image(stack: DeployedStack, name: str, digest: str) -> dict[str, Any]:
@@ -172,10 +167,6 @@ def _post_deployment(
             with_query(path, {"dry-run": 1 if dry_run else None, **(one_off or {})}), body, headers
         )
     except ApiError as error:
-        if error.status == 404:
-            raise CliError(
-                "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
-            ) from None
         errors = read_deploy_error(error).get("Faults")
         if not errors:
             raise

@@ -10,7 +10,6 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.node_info import is_development_node
 from cli.api.urls import stack_api_path, with_query
-from cli.names.older_managers import is_older_manager_error
 from cli.stack.deployed.platform_request import platforms_target
 from common.composefile.bind_mounts import first_relative_bind_source, project_bind_sources
 from common.composefile.load import MergedComposeFiles
@@ -49,13 +48,13 @@ class DeployTargetNode:
         return self._summaries[stack]
 
     def fetch_build_platforms(self, stack: str, compose: MergedComposeFiles) -> BuildPlatformsJson:
-        """Return the platforms of the nodes and of the stack's services. Managers before 0.8.0 report none."""
+        """Return the platforms of the nodes and of the stack's services."""
         target = platforms_target(stack, compose)
         if target not in self._platforms:
             try:
                 platforms: BuildPlatformsJson = self.client.get(platforms_target(stack, compose))
             except ApiError as error:
-                if error.status != 404 and not is_older_manager_error(error):
+                if error.status not in (403, 404):  # a deploy user's build outside the user's stacks, or Docker Engine
                     raise
                 platforms = {"Nodes": [], "Services": {}}
             self._platforms[target] = platforms
@@ -113,17 +112,9 @@ class DeployTargetNode:
 
     def deployed_paths(self, stack: str) -> DeployedPaths:
         if stack not in self._deployed_paths:
-            self._deployed_paths[stack] = self._fetch_deployed_paths(stack)
-        return self._deployed_paths[stack]
-
-    def _fetch_deployed_paths(self, stack: str) -> DeployedPaths:
-        try:
             paths: DeployedPathsJson = self.client.get(_deployed_paths_target(stack))
-            return DeployedPaths.from_json(paths)
-        except ApiError as error:
-            if error.status != 404:
-                raise
-            return DeployedPaths(outdated_manager=self._info["Name"])
+            self._deployed_paths[stack] = DeployedPaths.from_json(paths)
+        return self._deployed_paths[stack]
 
     def receives_project_paths(self, stack: str, compose: MergedComposeFiles) -> bool:
         """Return whether the project's paths are sent as files and volumes instead of being bind-mounted. Raises ComposeError.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
@@ -41,12 +41,6 @@ class PathPlanner:
         """`other_services` keep their mounts, like those of an inactive profile. Raises CliError."""
         project = self._project
         deployed = self._node.deployed_paths(project.name)
-        if deployed.outdated_manager:
-            raise CliError(
-                f"the project mounts its own files or directories, which manager {deployed.outdated_manager} cannot receive "
-                "because it runs an earlier release: run `shoal cluster upgrade` first"
-            )
-
         with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
             sections = normalize_project(project.compose)
             paths = find_project_paths(project.compose)

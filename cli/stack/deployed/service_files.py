@@ -40,9 +40,6 @@ def describe_service_files(
     is_followed: bool = False,
 ) -> list[ServiceFacts]:
     """`directory` is that of the command's project. A followed commit has no other directories."""
-    if "EnabledServices" not in summary:  # managers before 0.7.0 cannot keep another project
-        return [ServiceFacts(key) for key in keys]
-
     origins = {} if is_followed else summary.get("Directories", {})
     names = {key: _list_compose_files(recorded, key) for key in keys}
     bases = {}

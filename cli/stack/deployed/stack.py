@@ -76,7 +76,7 @@ class DeployedStack:
 
     @property
     def revision_ids(self) -> list[str]:
-        """The revisions that this snapshot has seen: two if a deploy came between its requests, and none for an older manager."""
+        """The revisions that this snapshot has seen: two if a deploy came between its requests, and none without the stored variables."""
         recorded = self._project.compose.variables.stored.revision_id
         if recorded is None:
             return []

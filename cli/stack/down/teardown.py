@@ -10,14 +10,11 @@ from cli.api.errors import ApiError
 from cli.api.urls import stack_api_path
 from cli.escape import escape_control_chars
 from cli.names.dependencies import find_dependents
-from cli.names.older_managers import is_older_manager_error
 from cli.names.services import Service, compose_service_name
-from cli.names.volumes import fetch_cluster_volumes, find_volume_stack
+from cli.names.volumes import find_volume_stack
 from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
 from cli.stack.commit.plan import print_plan_notes
-from cli.stack.down.older_teardown import remove_step_by_step
-from cli.stack.down.unscoped_teardown import delete_volumes_by_name, limit_unscoped_removal, list_planned_volumes
 from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 from common.compose.service_names import display_service_name, is_pre_start_job
 from common.volume_retention import VolumeScope
@@ -72,8 +69,7 @@ def list_removed_services(
 ) -> list[str]:
     """Return the full names of the services that `remove_stack` would remove with these arguments."""
     plan = _plan_removal(client, name, _describe_project(scope, project_services, other_services))
-    steps = plan["Steps"] if plan else []
-    return [step["Name"] for step in steps if step["Kind"] == "service"]
+    return _list_step_names(plan, "service")
 
 
 def _describe_project(
@@ -127,65 +123,27 @@ def _remove_within_scope(
 ) -> None:
     if scope is not None:
         body = {**body, "VolumeScope": scope.as_json()}
-    plan = _plan_removal(client, stack, body) if prompt or scope is not None else None
-
-    limited = None
-    if plan is not None and scope is not None and not plan.get("HasVolumeScope"):
-        limited = limit_unscoped_removal(plan, body, listed, scope)
-    if limited is None:
-        if prompt:
-            _confirm_volume_deletion(client, stack, list_planned_volumes(plan) if plan else None)
-        _remove_and_wait(client, stack, body, listed)
-        return
-
     if prompt:
-        _confirm_volume_deletion(client, stack, limited.deleted)
-    if listed:
-        _remove_and_wait(client, stack, {**body, "Volumes": False, "AnonymousVolumes": False}, listed)
-    _wait_for_removal(client, stack, delete_volumes_by_name(client, stack, limited), [])
+        _confirm_volume_deletion(client, stack, _list_step_names(_plan_removal(client, stack, body), "volume"))
+
+    plan: Plan = client.post(stack_api_path(stack, "down"), body)
+    _wait_for_removal(client, stack, plan, listed)
 
 
-def _plan_removal(client: DaemonClient, stack: str, body: dict[str, Any]) -> Plan | None:
-    """Return the plan, or None if the managers are too old to plan a removal."""
-    try:
-        plan: Plan = client.post(stack_api_path(stack, "down/plan"), body)
-    except ApiError as error:
-        if not is_older_manager_error(error):
-            raise
-        return None
+def _plan_removal(client: DaemonClient, stack: str, body: dict[str, Any]) -> Plan:
+    plan: Plan = client.post(stack_api_path(stack, "down/plan"), body)
     return plan
 
 
-def _confirm_volume_deletion(client: DaemonClient, stack: str, names: list[str] | None) -> None:
-    """Name the volumes that the removal deletes, or guess them. Raises SilentExit if the user declines."""
-    verb = "deletes"
-    if names is None:
-        names = _guess_stack_volumes(client, stack)
-        verb = "can delete"
+def _list_step_names(plan: Plan, kind: str) -> list[str]:
+    return [step["Name"] for step in plan["Steps"] if step["Kind"] == kind]
 
-    lines = [f"This {verb} the data of these volumes of stack {stack}, on all nodes of the cluster at {client.host}:"]
+
+def _confirm_volume_deletion(client: DaemonClient, stack: str, names: list[str]) -> None:
+    """Name the volumes that the removal deletes. Raises SilentExit if the user declines."""
+    lines = [f"This deletes the data of these volumes of stack {stack}, on all nodes of the cluster at {client.host}:"]
     lines += [f"  {name}" for name in (*names, "any anonymous volumes")]
     confirm(False, "\n".join(map(escape_control_chars, lines)))
-
-
-def _guess_stack_volumes(client: DaemonClient, stack: str) -> list[str]:
-    """Return the volumes that the stack names or mounts, because managers of 0.2.0 cannot plan a removal."""
-    volumes = fetch_cluster_volumes(client) or {}
-    return [
-        name
-        for name, volume in volumes.items()
-        if any(other.startswith(f"{stack}_") for other in (name, *volume["Services"]))
-    ]
-
-
-def _remove_and_wait(client: DaemonClient, stack: str, body: dict[str, Any], listed: list[Service]) -> None:
-    try:
-        plan: Plan = client.post(stack_api_path(stack, "down"), body)
-    except ApiError as error:
-        if not is_older_manager_error(error):
-            raise
-        plan = remove_step_by_step(client, stack, body, listed)
-    _wait_for_removal(client, stack, plan, listed)
 
 
 def remove_with_dependents(

@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterator
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
 from cli.api.urls import with_query
 from cli.escape import echo
 from cli.names.services import compose_service_name
@@ -54,11 +53,7 @@ def print_service_addresses(
 
 def _wait_for_routes(client: DaemonClient) -> None:
     """Wait until the nodes' proxies route to the running tasks. Proxies learn about new tasks later than managers do."""
-    try:
-        client.get("/shoal/v1/cluster/web/ready")
-    except ApiError as error:
-        if error.status != 404:  # older releases lack this endpoint
-            raise
+    client.get("/shoal/v1/cluster/web/ready")
 
 
 def service_addresses(node: DeployTargetNode, service: Service) -> Iterator[str]:

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.escape import echo, escape_control_chars
 from cli.stack.deployed.node import DeployTargetNode
@@ -23,12 +22,7 @@ _MAX_LISTED_PATHS = 3
 
 def print_data_locations(node: DeployTargetNode, stack: str) -> None:
     """Print the note and the warnings that need running tasks, such as those about the volumes that images declare."""
-    try:
-        listing: PinListingJson = node.client.get(PINS_PATH, stack=stack)
-    except ApiError as error:
-        if error.status not in (403, 404):  # older releases lack this endpoint
-            raise
-        return
+    listing: PinListingJson = node.client.get(PINS_PATH, stack=stack)
     host_data = listing.get("HostData")
     if host_data and not node.is_only_node:
         echo(f"Note: {escape_control_chars(describe_host_data(stack, host_data))}", err=True)

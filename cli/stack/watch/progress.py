@@ -19,12 +19,12 @@ class DeployProgress(NamedTuple):
     is_ready: bool = False
     is_waiting: bool = False
     seconds_left: int | None = None
-    monitored_seconds: float = 0  # managers of 0.3.0 report only the end of the monitor period
+    monitored_seconds: float = 0
     is_monitored: bool = False
 
 
 def read_progress(service: Service) -> DeployProgress | None:
-    """Return None if a manager of version 0.2.0 or earlier, which records no progress, is in the cluster."""
+    """Return None if the revision records no progress for the service."""
     raw = service.get("Progress")
     if raw is None:
         return None

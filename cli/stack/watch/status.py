@@ -59,7 +59,7 @@ def _fetch_verdict(client: DaemonClient, **query: object) -> StatusJson | None:
     try:
         return _wait_for_request_verdict(client, query)
     except ApiError:
-        return None  # an earlier release lacks the endpoint, or the stack was removed; the deploy itself has succeeded
+        return None  # the stack may have been removed; the deploy itself has succeeded
 
 
 def _wait_for_request_verdict(client: DaemonClient, query: dict[str, object]) -> StatusJson:

@@ -4,10 +4,8 @@ from typing import Any
 
 import pytest
 
-from cli.stack.down import unscoped_teardown
 from common.model import Volume
 from manager.api.stacks import stack_removal
-from manager.api.volumes import volumes
 from tests.simulation.variables.checkout import Checkout
 
 pytestmark = pytest.mark.long
@@ -74,21 +72,6 @@ def test_files_that_fail_to_load_stop_the_removal(laptop: Checkout, requests: se
 
     laptop.shoal(f"compose -p shop {command}")
     assert requests
-
-
-def test_client_deletes_volumes_by_name_if_the_manager_ignores_the_scope(
-    laptop: Checkout, requests: set[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def remove_by_name(view: object, name: str) -> list[object]:
-        requests.add(name)
-        return []
-
-    monkeypatch.setattr(stack_removal.StackRemovalRequest, "scope", None)
-    monkeypatch.setattr(volumes, "_remove_volume", remove_by_name)
-    creators = {"shop_rows": "shop", "shop_socket": "blog"}
-    monkeypatch.setattr(unscoped_teardown, "find_volume_stack", lambda client, name: creators[name])
-    assert "volume rm --cluster shop_dumps shop_reports shop_socket" in laptop.shoal("down -v")
-    assert requests == {"shop_rows"}
 
 
 def test_missing_env_file_option_stops_the_removal(laptop: Checkout, requests: set[str]) -> None:

@@ -12,6 +12,7 @@ AT = "2026-01-01T00:00:00Z"
 PROJECT = {"services": {"web": {"image": "app"}}}
 STACK = {"Name": "shop", "Services": 1, "Revision": 1, "By": "", "At": AT}
 REVISIONS = [{"Number": 1, "At": AT, "Project": PROJECT}]
+HISTORY = [{"Number": 1, "Build": 0, "At": AT, "Source": None, "Status": ""}]
 CHANGE = {"Action": "update", "Kind": "service", "ID": "1", "Name": "web", "Fields": []}
 AUDIT_RECORD = {"Time": AT, "User": "", "Address": "", "Node": "a", "Objects": [CHANGE], "More": 0}
 
@@ -28,7 +29,7 @@ AUDIT_RECORD = {"Time": AT, "User": "", "Address": "", "Node": "a", "Objects": [
         (
             "stack history shop --format {{.Number}}:{{.Build}}{{.Commit}}{{.Subject}}{{.Services}}:{{.Status}}",
             "stacks/shop",
-            {**STACK, "Revisions": REVISIONS},
+            {**STACK, "Revisions": REVISIONS, "History": HISTORY, "Strict": False},
             "1:1:unknown",
         ),
         (

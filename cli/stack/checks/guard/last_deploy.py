@@ -163,9 +163,8 @@ class LastDeploy:
         )
 
     def _assume_checkout(self) -> str:
-        """A new clone can have the same path. It must not pass for the checkout that named the files, if managers can record that."""
-        can_record_sources = self._project.compose.variables.stored.references is not None
-        if self._were_named and can_record_sources:
+        """A new clone can have the same path. It must not pass for the checkout that named the files."""
+        if self._were_named:
             return (self.summary.get("Origin") or {}).get("Checkout", "")
         return "" if self.is_other_directory else self._checkout.identity.id
 
@@ -196,7 +195,7 @@ class LastDeploy:
 
     @cached_property
     def supplied_names(self) -> set[str]:
-        """The variables whose values came from the shell or an --env-file. Managers before 0.6.0 report none."""
+        """The variables whose values came from the shell or an --env-file."""
         return {name for entry in self._stack.recorded_objects.values() for name in entry.get("Supplied", ())}
 
     @cached_property

@@ -72,7 +72,6 @@ def test_logins_are_shared_only_through_a_private_directory(tmp_path: Path, monk
         (255, "Bad configuration option: x", "Bad configuration option: x. Check that"),
         (127, "sh: 1: shoal: not found", "`shoal` is not installed on root@node1:2222"),
         (127, "shoal: No such file or directory", "removed its Python, repair it with `shoal cluster upgrade root@"),
-        (1, "unknown command: shoal system dial-stdio", "run `shoal cluster upgrade root@node1:2222`"),
         (1, "Traceback (most recent call last):\nImportError: x", "(ImportError: x): repair it"),
         (1, "Is shoald running?", "on root@node1:2222: Is shoald running?"),
     ],

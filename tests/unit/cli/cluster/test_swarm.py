@@ -71,7 +71,7 @@ def test_rotate_key_lists_pending_managers_and_adds_hint_after_delay(
     monkeypatch.setattr(keys, "time", Mock(monotonic=lambda: clock[0], sleep=advance_state))
     assert run_command_line(["swarm", "rotate-key"]) == 0
     waiting = [f"waiting for {managers} to receive the new key" for managers in ("a, b", "b", "b")]
-    waiting[-1] += ": run `shoal swarm unlock` on locked managers, and upgrade those on an older release"
+    waiting[-1] += ": run `shoal swarm unlock` on locked managers"
     assert capsys.readouterr().err.splitlines() == waiting
 
 

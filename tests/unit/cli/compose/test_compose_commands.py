@@ -241,38 +241,20 @@ def test_service_that_is_defined_but_not_deployed_is_skipped(line: str, daemon: 
     assert all(request.startswith("GET") for request in daemon.lines)
 
 
-def test_older_cluster_does_not_remove_the_stack_instead_of_a_service(
-    daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert run_command_line(["compose", "down", "web"]) == 1
-    assert "older release" in capsys.readouterr().err
-    assert "/stacks/shop/services?service=shop_web" in daemon.lines[-1]
-
-
 def test_down_includes_dependents_and_pre_start_jobs(daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> None:
     def service(key: str, *dependencies: str) -> dict[str, Any]:
         depends_on = [{"Service": name} for name in dependencies]
         return {"ID": key, "Spec": {"Name": f"shop_{key}", "Labels": {STACK_LABEL: "shop"}, "DependsOn": depends_on}}
 
-    def record(_: object, stack: str, body: dict[str, Any], listed: object) -> None:
+    def record(_: object, stack: str, body: dict[str, Any], *args: object, prompt: bool) -> None:
         removals.append((body["Dependents"], body["Services"]))
 
     removals: list[tuple[list[str], list[str]]] = []
-    monkeypatch.setattr(teardown, "_remove_and_wait", record)
+    monkeypatch.setattr(teardown, "_remove_within_scope", record)
     databases = [service("db", "db-pre_start-0"), service("db-pre_start-0"), service("cache")]
     daemon.responses["GET /services"] = json_response([service("proxy", "web"), service("web", "db"), *databases])
     assert run_command_line(["compose", "down", "-v", "db"]) == 0
     assert removals == [(["shop_web", "shop_proxy"], ["shop_db", "shop_db-pre_start-0"])]
-
-
-def test_older_cluster_does_not_start_services_for_create(
-    daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
-) -> None:
-    daemon.responses["GET /info"] = json_response({"RegistryConfig": {"Asks": True}})
-    daemon.responses["POST /shoal/v1/cluster/stacks/shop"] = json_response({"Name": "shop", "Steps": []})
-    assert run_command_line(["compose", "create", "db"]) == 1
-    assert "older release" in capsys.readouterr().err
-    assert all("dry-run=1" in request for request in daemon.lines if request.startswith("POST"))
 
 
 def test_service_commands_accept_the_names_of_the_compose_file(

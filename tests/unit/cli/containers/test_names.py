@@ -1,16 +1,13 @@
 """Tests container commands that are given a service, task or stack name, including unknown and ambiguous names."""
 
-import time
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from cli.main import main, run_command_line
 from cli.names.dependencies import sort_by_dependencies
-from cli.names.older_managers import stop_one_by_one
 from tests.unit.cli.fake import FakeDaemon, chunked_response, error_response, fake_daemon, frame, json_response
 
 STACK_LABEL = "com.docker.stack.namespace"
@@ -222,17 +219,3 @@ def test_error_for_task_on_another_node_is_shown_unchanged(
     daemon.responses["POST /containers/shop_web.1/pause"] = error_response(404, message)
     assert run_command_line(["pause", "shop_web.1"]) == 1
     assert capsys.readouterr().err == f"Error response from daemon: {message}\n"
-
-
-def test_client_orders_the_stop_for_older_managers() -> None:
-    needs = {"proxy": ["web"], "web": ["db"], "worker": ["db"], "db": [], "a": ["b"], "b": ["a"]}
-    services = [
-        {"ID": name, "Spec": {"Name": name, "DependsOn": [{"Service": other} for other in others]}}
-        for name, others in needs.items()
-    ]
-    waves: list[list[str]] = []
-    client: Any = SimpleNamespace(
-        clock=time, post=lambda path: None, get=lambda _, filters, **query: waves.append(filters["id"]) or []
-    )
-    stop_one_by_one(client, services, None)
-    assert waves == [["worker"], ["proxy"], ["web"], ["db"], ["a"], ["b"]]

@@ -202,9 +202,5 @@ def test_replicas_column_shows_completed_and_unhealthy_states() -> None:
     service = {"Spec": {"Mode": ONE_REPLICA}, "ServiceStatus": {"DesiredTasks": 1}, "Health": {"Done": 1, "Wanted": 1}}
     assert (format_replicas(service, detailed=True), format_replicas(service)) == ("0/1 (1/1 completed)", "0/1")
     assert format_replicas({**service, "Health": {"Done": 0, "Wanted": 1}}, detailed=True) == "0/1"
-    for reason, expected in (
-        ("unhealthy container: no curl", "0/1 (unhealthy)"),
-        ("waiting for db: unhealthy container", "0/1"),
-    ):
-        state = "troubled" if reason.startswith("waiting") else "failed"
-        assert format_replicas({**service, "Health": {"State": state, "Why": reason}}, detailed=True) == expected
+    for state, expected in (("failed", "0/1 (unhealthy)"), ("troubled", "0/1")):
+        assert format_replicas({**service, "Health": {"State": state, "Cause": "unhealthy"}}, detailed=True) == expected

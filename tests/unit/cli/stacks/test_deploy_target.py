@@ -98,13 +98,6 @@ def test_mounted_file_is_sent_unless_the_daemon_sees_it(project: Path, run: Run,
     assert f"service web mounts {source}," in run("stack deploy -c compose.yaml shop")[2]
 
 
-def test_project_paths_are_refused_by_a_cluster_that_would_mount_empty_directories(project: Path, run: Run) -> None:
-    (project / "compose.yaml").write_text("name: shop\nservices: {web: {image: app, volumes: ['./data:/data']}}")
-    code, _, err, requests = run("up -d", paths=DeployedPaths(outdated_manager="old"))
-    assert (code, [line for line in requests if line.startswith("POST")]) == (1, [])
-    assert "manager old cannot receive" in err
-
-
 def test_a_new_volume_never_hides_a_directory_on_a_node(project: Path, run: Run) -> None:
     file = project / "compose.yaml"
     file.write_text("name: shop\nservices: {db: {image: app, volumes: ['./postgres:/data']}}\n")

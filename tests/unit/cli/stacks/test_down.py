@@ -19,7 +19,7 @@ def test_down_waits_only_for_tasks_of_removed_services(
 ) -> None:
     responses = {
         "GET /services": json_response([SERVICE]),
-        "DELETE /shoal/v1/cluster/stacks/shop": json_response({"Steps": STEPS}),
+        "POST /shoal/v1/cluster/stacks/shop/down": json_response({"Steps": STEPS}),
         "GET /tasks": json_response([{"Name": "shop_web.1", "ServiceID": "new"}]),
     }
     with fake_daemon(tmp_path, responses) as fake:

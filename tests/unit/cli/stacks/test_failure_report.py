@@ -16,6 +16,7 @@ from cli.stack.watch.failure_report import format_failure_report
 from cli.stack.watch.logs import StackLogs
 from cli.stack.watch.monitor import DeployFailed, DeploymentMonitor
 from common.compose.names import STACK_LABEL
+from common.reasons import Reason
 from common.text.update_failure import format_update_failure
 from tests.unit.cli.fake import chunked_response, fake_daemon, frame, json_response
 
@@ -35,7 +36,11 @@ def web(update: str, state: str, ready: int) -> dict[str, Any]:
     return {
         "ID": "s1",
         "Spec": {"Name": "shop_web", "TaskTemplate": {"ContainerSpec": {}}},
-        "UpdateStatus": {"State": update, "Message": format_update_failure(outcome, "t1", "exit 1")},
+        "UpdateStatus": {
+            "State": update,
+            "Message": format_update_failure(outcome, "t1", "exit 1"),
+            "FailedTask": "t1",
+        },
         "Health": {"State": state, "Why": "exit 1", "Wanted": 1, "Ready": ready, "Done": 0, "Started": True},
     }
 
@@ -90,16 +95,25 @@ def test_outage_suggests_a_rollback_even_without_logs(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("cause", "advice"),
+    ("code", "cause", "advice"),
     [
-        ("insufficient memory", "lower the service's reservations"),
-        ("unsupported platform linux/arm64 on 1 node: the image requires linux/amd64", "use an image for another"),
-        ("volume data is on node db1, which is down", "bring the node back"),
-        ("volume data is on node db1, which is down, and will fail over to a replica after 60s", "wait for the volume"),
+        (Reason.NO_SUITABLE_NODE, "insufficient memory", "lower the service's reservations"),
+        (
+            Reason.NO_SUITABLE_NODE,
+            "unsupported platform linux/arm64 on 1 node: the image requires linux/amd64",
+            "use an image for another",
+        ),
+        (Reason.NODE_DOWN, "volume data is on node db1, which is down", "bring the node back"),
+        (
+            Reason.VOLUME_FAILOVER,
+            "volume data will fail over to a replica after 60s",
+            "wait for the volume",
+        ),
     ],
 )
-def test_advice_fits_the_scheduling_error(tmp_path: Path, cause: str, advice: str) -> None:
+def test_advice_fits_the_scheduling_error(tmp_path: Path, code: str, cause: str, advice: str) -> None:
     service = web("paused", "failed", 0)
     service["Health"]["Why"] = service["UpdateStatus"]["Message"] = f"no suitable node ({cause})"
+    service["Health"]["Cause"] = code
     failed = fail_deploy("wait_until_converged", service)
     assert report_lines(tmp_path, failed, {})[-1].startswith(f"Next: {advice}")

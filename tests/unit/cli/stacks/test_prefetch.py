@@ -27,7 +27,7 @@ def test_prefetched_response_is_used_once_and_only_in_the_block(tmp_path: Path) 
     assert sorted(daemon.lines) == ["GET /a", "GET /a", "GET /b", "GET /b"]
 
 
-def test_older_daemon_gets_an_archive_and_no_cache_image(tmp_path: Path) -> None:
+def test_docker_engine_gets_an_archive_and_no_cache_image(tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM scratch")
     upload = ContextUpload(scan_contexts(BuildContextDirectory(str(tmp_path)), {}), "web", "shop", "cached")
     with (

@@ -110,7 +110,7 @@ def test_plan_is_formatted_as_readable_diff() -> None:
         {"Kind": "service", "Name": "shop_web", "Action": "update", "Restarts": 1, "Why": ["image"],
          "Fields": [{"Name": "image", "Old": "web:1", "New": digest}, {"Name": "environment.A", "Old": "1"}]},
         {"Kind": "service", "Name": "shop_new", "Action": "create", "Trouble": "no suitable node",
-         "Fields": [{"Name": "image", "New": "new"}, {"Name": "command", "New": "x"}]},
+         "Fields": [{"Name": "image", "New": "new"}, {"Name": "command", "New": "x"}], "Shown": [{"Name": "image", "New": "new"}]},
         {"Kind": "service", "Name": "shop_ports", "Action": "create", "Shown": [{"Name": "ports", "New": "80:80"}]},
         {"Kind": "service", "Name": "shop_init", "Action": "keep", "Restarts": 2},
         {"Kind": "service", "Name": "shop_same", "Action": "keep"},
@@ -315,14 +315,16 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
     )
 
 
-@pytest.mark.parametrize("status", ["200 OK", "404 Not Found"])
-def test_urls_are_printed_after_proxies_are_ready(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], status: str
-) -> None:
-    """An older daemon has no readiness endpoint, so the URLs are printed without waiting."""
+READY_WITHOUT_PINS = {
+    "GET /shoal/v1/cluster/web/ready": json_response({}),
+    "GET /shoal/v1/cluster/pins": json_response({"Warnings": []}),
+}
+
+
+def test_urls_are_printed_after_proxies_are_ready(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     spec = {"Name": "shop_web", "Labels": {"com.docker.stack.namespace": "shop"}}
     responses = {"GET /services": json_response([{"Spec": spec, "URLs": ["https://shop.example.com"]}])}
-    with fake_daemon(tmp_path, responses | {"GET /shoal/v1/cluster/web/ready": json_response({}, status)}) as daemon:
+    with fake_daemon(tmp_path, responses | READY_WITHOUT_PINS) as daemon:
         client = DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
         print_service_addresses(DeployTargetNode(client), "shop", ["web"])
     assert "GET /shoal/v1/cluster/web/ready" in daemon.lines
@@ -340,6 +342,7 @@ def test_node_of_a_service_with_the_host_network_is_named_on_a_cluster(
         "GET /info": json_response({"Swarm": {"Nodes": nodes}}),
         "GET /tasks": json_response([{"NodeID": "n2"}]),
         "GET /nodes/n2": json_response({"Description": {"Hostname": "node2"}}),
+        **READY_WITHOUT_PINS,
     }
     with fake_daemon(tmp_path, responses) as daemon:
         client = DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))

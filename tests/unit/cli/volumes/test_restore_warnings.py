@@ -34,7 +34,7 @@ def test_user_can_decline_or_accept_a_warning(monkeypatch: pytest.MonkeyPatch) -
     assert confirm_restore(client_with_plan(plan), REQUEST)
 
 
-@pytest.mark.parametrize("plan", [{}, ApiError(404, "page not found")], ids=["fits", "older daemon"])
+@pytest.mark.parametrize("plan", [{}, ApiError(404, "no such backup")], ids=["fits", "plan fails"])
 def test_nothing_is_asked_without_a_warning(plan: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     prompt = answer_with("n", monkeypatch)
     assert not confirm_restore(client_with_plan(plan), REQUEST)
