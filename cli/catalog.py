@@ -7,8 +7,6 @@ from typing import NamedTuple
 
 import click
 
-from common.notation.renamed import REGISTRY_COMMANDS
-
 
 class CommandEntry(NamedTuple):
     """Describes a command or a command group.
@@ -447,7 +445,7 @@ ROOT = {
     ),
     "preview": CommandEntry(_with_aliases(PREVIEW, list="ls", remove="rm"), "Manage preview environments", SWARM),
     "registry": CommandEntry(
-        _with_aliases(REGISTRY, list="ls", remove="rm", **REGISTRY_COMMANDS.current_by_old),
+        _with_aliases(REGISTRY, list="ls", remove="rm"),
         "Manage the built-in registry and credentials for external registries",
         SWARM,
     ),

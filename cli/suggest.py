@@ -37,6 +37,8 @@ def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: 
     if message := _describe_unsupported(path, args[0]):
         return message
     name = _COMMAND_ALIASES.get(args[0], args[0])
+    if table is ROOT["registry"].target and name in REGISTRY_COMMANDS.current_by_old:
+        return f"{path} {REGISTRY_COMMANDS.describe_rename(name)}"
     if table is ROOT and name == "docker-compose":
         return f"unknown command: {path} {name}. Did you mean `shoal compose`?"
     if table is ROOT and name in _PROGRAM_NAMES and args[1:] and (matches := _matching_commands(args[1])):
@@ -46,7 +48,7 @@ def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: 
         matches = matches or _matching_commands(name)
     if 0 < len(matches) <= _MAX_SUGGESTIONS:
         return f"unknown command: {path} {args[0]}. Did you mean {' or '.join(f'`{match}`' for match in matches)}?"
-    closest = REGISTRY_COMMANDS.current_name(closest_match(name, table))
+    closest = closest_match(name, table)
     return f"unknown command: {path} {name}" + (f". Did you mean {closest!r}?" if closest else "")
 
 
@@ -72,7 +74,6 @@ def closest_option(name: str, options: Collection[str]) -> str:
     if not name.startswith("--"):
         return ""
     synonyms = {word: other for word, other in _OPTION_SYNONYMS.items() if other in options}
-    synonyms |= flag_renames(options).current_by_old
     closest = closest_match(name, [*synonyms, *(option for option in options if option.startswith("--"))])
     return synonyms.get(closest, closest)
 
@@ -83,6 +84,9 @@ def unknown_option_message(ctx: click.Context, name: str, args: Sequence[str]) -
     if isinstance(ctx.command, click.Group) and (owner := command_for_misplaced_option(name, args)):
         return f"{name} is an option of `shoal {owner}`: put it after the command name"
     options = [option for parameter in ctx.command.get_params(ctx) for option in parameter.opts]
+    renames = flag_renames(options)
+    if name in renames.current_by_old:
+        return renames.describe_rename(name)
     closest = closest_option(name, options)
     return f"{ctx.command_path} has no option {name}" + (f". Did you mean {closest}?" if closest else "")
 

@@ -19,7 +19,6 @@ from cli.main import shoal  # noqa: E402
 from common.auth import route_policy  # noqa: E402
 from common.auth.caller import DEPLOY, METRICS, VIEW  # noqa: E402
 from common.auth.role_permissions import KIND_PERMISSIONS, NO_ACCESS  # noqa: E402
-from common.notation import renamed  # noqa: E402
 from common.settings import DaemonSettings  # noqa: E402
 from docs.schema import render_schema  # noqa: E402
 from shoal.settings import SETTING_HELP  # noqa: E402
@@ -116,24 +115,12 @@ Admins can call every endpoint of the Engine API. The other [roles](../reference
 | roles | endpoints |
 |---|---|
 """
-RENAMED_INTRO = """# Renamed keys, labels and flags
-
-Each old spelling in this table keeps working, and means the same as the new one. Switching to the new spelling restarts nothing.
-Setting both spellings of one key in the same place is an error.
-
-Shoal stores a label under its old name, even if you write the new one. `inspect` therefore shows the old name, and
-`docker service update --label-rm` needs the old name.
-
-| where | old → new |
-|---|---|
-"""
 
 
 def pages() -> dict[str, str]:
     return {
         "roles.md": ROLES_INTRO + "".join(_format_permission_rows()),
         "../internals/endpoints.md": ENDPOINTS_INTRO + "".join(_format_endpoint_rows()) + RESPONSE_TYPES,
-        "renamed.md": RENAMED_INTRO + "".join(_format_renamed_rows()),
         "x-shoal.schema.json": render_schema(),
         "settings.md": SETTINGS_INTRO + "".join(_format_setting_rows()),
     }
@@ -158,16 +145,6 @@ def _format_endpoint_rows() -> Iterator[str]:
 
     for roles, routes in sorted(routes_by_roles.items()):
         yield f"| {roles} | {'<br>'.join(routes)} |\n"
-
-
-def _format_renamed_rows() -> Iterator[str]:
-    tables = [table for table in vars(renamed).values() if isinstance(table, renamed.RenamedKeys)]
-    for table in (*tables, *renamed.FLAGS):
-        if table is renamed.NO_RENAMES:
-            continue
-
-        pairs = ", ".join(f"`{old}` → `{new}`" for old, new in table.current_by_old.items())
-        yield f"| {table.place} | {pairs} |\n"
 
 
 def _format_setting_rows() -> Iterator[str]:

@@ -13,8 +13,7 @@ from common.compose import extensions, schedule, service, volume_options
 from common.composefile.project_paths import MOVE_SETTINGS, MOVED_FROM, REPLACES
 from common.model.service import CONTINUE, OVERLAPS, REPLACE
 from common.model.shared import EMPTY_ALLOWED
-from common.notation import autoscale, backups, renamed, units, web
-from common.notation.renamed import NO_RENAMES, RenamedKeys
+from common.notation import autoscale, backups, units, web
 from common.notation.rollouts import APPROVE
 from common.project_paths import DATA, FILES, SEED
 from common.specs import route_checks
@@ -69,27 +68,20 @@ _VALUE_TYPES = {
 }
 
 
-def _properties(
-    keys: Collection[str], details: Mapping[str, tuple[str, Schema]], renames: RenamedKeys = NO_RENAMES
-) -> Schema:
-    """Describe the parser's `keys` and their old spellings. `details` holds each key's description and value type."""
+def _properties(keys: Collection[str], details: Mapping[str, tuple[str, Schema]]) -> Schema:
+    """Describe the parser's `keys`. `details` holds each key's description and value type."""
     if mismatched := {*keys} ^ {*details}:
         raise LookupError(f"docs/schema.py and the parser disagree about the keys {sorted(mismatched)}: update it")
     # Draft 7 ignores the siblings of $ref, so the value type is nested.
     properties: Schema = {key: {"description": details[key][0], "allOf": [details[key][1]]} for key in keys}
-    conflicts = {}
-    for old, current in renames.current_by_old.items():
-        note = f"Renamed to {current}."
-        properties[old] = {**properties[current], "description": note, "deprecationMessage": note, "doNotSuggest": True}
-        conflicts[old] = {"not": {"required": [current]}}
-    return {"properties": properties, **({"dependencies": conflicts} if conflicts else {})}
+    return {"properties": properties}
 
 
-def _map(keys: Collection[str], details: Mapping[str, tuple[str, Schema]], renames: RenamedKeys = NO_RENAMES) -> Schema:
+def _map(keys: Collection[str], details: Mapping[str, tuple[str, Schema]]) -> Schema:
     """Describe a map that has only the parser's `keys` and keys that start with `x-`."""
     return {
         "type": ["object", "null"],
-        **_properties(keys, details, renames),
+        **_properties(keys, details),
         "patternProperties": {"^x-": {}},
         "additionalProperties": False,
     }
@@ -160,7 +152,7 @@ def _route() -> Schema:
         "rate": _value(_matching(route_checks.RATE.pattern)),
     }
     details = {key: (text, types.get(key, {})) for key, text in _ROUTE_DESCRIPTIONS.items()}
-    return _or_string(_map(types, details, renamed.ROUTE_KEYS))
+    return _or_string(_map(types, details))
 
 
 def _schedule() -> Schema:
@@ -191,7 +183,7 @@ def _service_extension() -> Schema:
         "ready_timeout": ("How long a new task has to become ready.", _DURATION),
         "on_unhealthy": ("Whether a task that becomes unhealthy is replaced.", _choice((REPLACE, CONTINUE))),
     }
-    return _map(extensions.SERVICE_EXTENSION_KEYS, details, renamed.SERVICE_KEYS)
+    return _map(extensions.SERVICE_EXTENSION_KEYS, details)
 
 
 def _backup() -> Schema:
@@ -233,7 +225,7 @@ def _volume_details() -> dict[str, tuple[str, Schema]]:
 
 
 def _volume_extension() -> Schema:
-    return _map(volume_options.KEYS, _volume_details(), renamed.VOLUME_KEYS)
+    return _map(volume_options.KEYS, _volume_details())
 
 
 def _project_paths() -> Schema:
@@ -266,10 +258,10 @@ def _autoscale() -> Schema:
     return _map(autoscale.KEYS, details)
 
 
-def _with_x_prefix(keys: Collection[str], details: Mapping[str, tuple[str, Schema]], renames: RenamedKeys) -> Schema:
+def _with_x_prefix(keys: Collection[str], details: Mapping[str, tuple[str, Schema]]) -> Schema:
     """Describe Shoal's keys in one of Docker's maps, where each may also be written with `x-`."""
     prefixed = {f"x-{key}": detail for key, detail in details.items()}
-    return _properties([*keys, *(f"x-{key}" for key in keys)], {**details, **prefixed}, renames)
+    return _properties([*keys, *(f"x-{key}" for key in keys)], {**details, **prefixed})
 
 
 def _deploy() -> Schema:
@@ -281,8 +273,8 @@ def _deploy() -> Schema:
         ),
     }
     scaling = {"autoscale": ("Scale the number of tasks with the load.", _ref("autoscale"))}
-    deploy = _with_x_prefix(scaling, scaling, NO_RENAMES)
-    deploy["properties"]["update_config"] = _with_x_prefix(service.CANARY_FIELDS, canary, renamed.UPDATE_KEYS)
+    deploy = _with_x_prefix(scaling, scaling)
+    deploy["properties"]["update_config"] = _with_x_prefix(service.CANARY_FIELDS, canary)
     return deploy
 
 

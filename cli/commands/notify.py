@@ -11,7 +11,7 @@ from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, quiet_option
 from cli.flags.types import DURATION, RenamedChoice
-from cli.flags.usage import as_usage_error, warn_ignored
+from cli.flags.usage import warn_ignored
 from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.files import read_input_text
@@ -96,8 +96,6 @@ def add(
         raise click.UsageError(
             "cannot read both the address and the password from STDIN: pass a file to --password-file"
         )
-    with as_usage_error():
-        NOTIFICATION_TOPICS.check_unambiguous(topics)
     request = {
         "Name": name,
         "Address": read_input_text(address, "the address") if address == "-" else address,

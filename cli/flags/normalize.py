@@ -1,4 +1,4 @@
-"""Rewrites the option spellings that click does not know: `--detach=false`, `-p=80:80` and the old names of renamed flags."""
+"""Rewrites the option spellings that click does not know: `--detach=false` and `-p=80:80`."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from typing import NamedTuple
 
 import click
 
-from cli.flags.usage import as_usage_error
-from common.notation.renamed import flag_renames
 from common.text.booleans import parse_bool
 
 
@@ -29,12 +27,7 @@ class _Token(NamedTuple):
 def normalize_args(args: Sequence[str], params: Sequence[click.Parameter], interspersed: bool) -> NormalizedArgs:
     """Return `args` in click's syntax. Unless `interspersed`, options end at the first positional argument."""
     options = {name: param for param in params if isinstance(param, click.Option) for name in param.opts}
-    renames = flag_renames(options)
-    options |= {old: options[current] for old, current in renames.current_by_old.items()}
-
     tokens = list(_tokenize(args, options, interspersed))
-    with as_usage_error():
-        renames.check_unambiguous([token.text for token in tokens if token.option])
 
     # The last occurrence of a flag decides.
     enabled = {token.option: _flag_value(token) for token in tokens if token.option and token.option.is_flag}
@@ -47,9 +40,9 @@ def normalize_args(args: Sequence[str], params: Sequence[click.Parameter], inter
             if option.is_bool_flag:
                 normalized.disabled_flags.add(option.name)
         elif option.is_flag or value is None:
-            normalized.args.append(renames.current_name(text))
+            normalized.args.append(text)
         else:
-            normalized.args.extend([renames.current_name(text), value])
+            normalized.args.extend([text, value])
     return normalized
 
 

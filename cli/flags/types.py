@@ -28,15 +28,16 @@ class OptionValueType(click.ParamType[Any]):
 
 
 class RenamedChoice(click.Choice[str]):
-    """Also accepts the old spellings of its choices, without listing them. The value is returned as typed."""
+    """Rejects the old spelling of a choice with an error that names the current one."""
 
     def __init__(self, choices: Iterable[str], renames: RenamedKeys) -> None:
         super().__init__(choices)
         self._renames = renames
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        super().convert(self._renames.current_name(value), param, ctx)
-        return str(value)
+        if value in self._renames.current_by_old:
+            self.fail(self._renames.describe_rename(value), param, ctx)
+        return super().convert(value, param, ctx)
 
 
 AUTOSCALE = OptionValueType("rule", autoscale.parse_autoscale)

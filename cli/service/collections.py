@@ -95,8 +95,16 @@ def _resource_kind(item: dict[str, Any]) -> str:
 def _parse_service_mount(text: str) -> list[Item]:
     mount = parse_mount(text)
     if labels := get_dotted_path(mount, "VolumeOptions.Labels"):
+        for name in labels:
+            MOUNT_LABELS.check_current(name)
         mount["VolumeOptions"]["Labels"] = MOUNT_LABELS.with_old_keys(labels)
     return [mount]
+
+
+def _parse_service_label(text: str) -> tuple[str, str]:
+    name, value = parse_label(text)
+    SERVICE_LABELS.check_current(name)
+    return name, value
 
 
 def _file_reference_option(flag: str, kind: str) -> SpecListOption:
@@ -227,7 +235,7 @@ class SpecMapOption(NamedTuple):
 
 MAP_OPTIONS = (
     SpecMapOption("container-label", f"{CONTAINER_SPEC}.Labels", parse_label, "Container label, key=value"),
-    SpecMapOption("label", "Labels", parse_label, "Label, key=value", "-l", SERVICE_LABELS),
+    SpecMapOption("label", "Labels", _parse_service_label, "Label, key=value", "-l", SERVICE_LABELS),
     SpecMapOption(
         "sysctl", f"{CONTAINER_SPEC}.Sysctls", parse_key_value, "Kernel parameter in the container, name=value"
     ),

@@ -1,13 +1,15 @@
-"""Converts a compose project between the old and the current spellings of renamed keys (common/notation/renamed.py).
+"""Finds and converts the old spellings of renamed keys and labels (common/notation/renamed.py) in a compose project.
 
-Each file is converted to the current spelling before files are merged, so a later file overrides an earlier one in either
-spelling. The project that is sent to managers and stored has the old spelling. Labels always get the old spelling, because
-they are copied into specs.
+A project has one of three forms:
+
+- Users write and see the current keys and labels.
+- Clients send, and managers store, the old keys and labels.
+- Translation and variable templates have the current keys and the old labels, because labels are copied into specs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -17,9 +19,11 @@ from common.notation import renamed
 from common.notation.renamed import RenamedKeys
 
 Project = dict[str, Any]
+_Spell = Callable[[RenamedKeys, str], str]
 _EACH_VALUE, _EACH_ITEM = "*", "[]"  # _EACH_ITEM also matches a single item that is not in a list
 _KEYS_BY_PATH = {
     "volumes.*.x-shoal": renamed.VOLUME_KEYS,
+    "x-shoal.paths.*": renamed.VOLUME_KEYS,
     "services.*.x-shoal": renamed.SERVICE_KEYS,
     "services.*.x-shoal.web.[]": renamed.ROUTE_KEYS,
     "services.*.deploy.update_config": renamed.UPDATE_KEYS,
@@ -31,30 +35,49 @@ _LABELS_BY_PATH = {
 }
 
 
+def find_old_spellings(document: Mapping[str, Any]) -> list[ComposeError]:
+    """Return an error for each old key or label in a user's file."""
+    errors: list[ComposeError] = []
+
+    def collect(renames: RenamedKeys, value: Any, where: str) -> Any:
+        for name, path in _list_names(value, where):
+            if name in renames.current_by_old:
+                errors.append(ComposeError(where, renames.describe_rename(name), at=path))
+        return value
+
+    for pattern, renames in (_KEYS_BY_PATH | _LABELS_BY_PATH).items():
+        _convert_at(document, pattern.split("."), "", partial(collect, renames))
+    return errors
+
+
+def with_current_names(project: Mapping[str, Any]) -> Project:
+    """Return a copy of `project` as users write it. Raises ComposeError if a map has two spellings of a key."""
+    return _respell_project(project, RenamedKeys.current_name, RenamedKeys.current_name)
+
+
 def with_current_key_names(project: Mapping[str, Any]) -> Project:
-    """Return a copy of `project` with current keys. Raises ComposeError if a map has both spellings of a key."""
-    return _respell_project(project, RenamedKeys.current_name)
+    """Return a copy of `project` with current keys and old labels. Raises ComposeError if a map has two spellings of a key."""
+    return _respell_project(project, RenamedKeys.current_name, RenamedKeys.old_name)
 
 
 def with_legacy_key_names(project: Mapping[str, Any]) -> Project:
-    """Return a copy of `project` with old keys. Raises ComposeError if a map has both spellings of a key."""
-    return _respell_project(project, RenamedKeys.old_name)
+    """Return a copy of `project` as it is stored. Raises ComposeError if a map has two spellings of a key."""
+    return _respell_project(project, RenamedKeys.old_name, RenamedKeys.old_name)
 
 
-def key_path_aliases(path: str) -> list[str]:
-    """Return `path`, such as `volumes.data.x-shoal.failover_after`, followed by the other ways a file may spell it."""
-    segments = path.split(".")
-    spellings = (
-        ".".join(spell(renames, segment) for segment in segments)
-        for renames in _KEYS_BY_PATH.values()
-        for spell in (RenamedKeys.old_name, RenamedKeys.current_name)
-    )
-    return [*dict.fromkeys((path, *spellings))]
+def _list_names(value: Any, where: str) -> Iterator[tuple[str, str]]:
+    """Yield the keys of a map, or of a list of KEY=VALUE strings, with their paths."""
+    if isinstance(value, dict):
+        for key in value:
+            yield key, f"{where}.{key}"
+    elif isinstance(value, list):
+        for index, item in enumerate(value):
+            yield str(item).partition("=")[0], f"{where}[{index}]"
 
 
-def _respell_project(project: Mapping[str, Any], spell_key: Callable[[RenamedKeys, str], str]) -> Project:
+def _respell_project(project: Mapping[str, Any], spell_key: _Spell, spell_label: _Spell) -> Project:
     result = dict(project)
-    for table, spell in ((_KEYS_BY_PATH, spell_key), (_LABELS_BY_PATH, RenamedKeys.old_name)):
+    for table, spell in ((_KEYS_BY_PATH, spell_key), (_LABELS_BY_PATH, spell_label)):
         for path, renames in table.items():
             result = _convert_at(result, path.split("."), "", partial(_respell_keys, renames, spell))
     return result
@@ -77,7 +100,7 @@ def _convert_at(value: Any, path: Sequence[str], where: str, convert: Callable[[
     return value | {key: _convert_at(value[key], rest, f"{where}.{key}" if where else key, convert) for key in keys}
 
 
-def _respell_keys(renames: RenamedKeys, spell: Callable[[RenamedKeys, str], str], value: Any, where: str) -> Any:
+def _respell_keys(renames: RenamedKeys, spell: _Spell, value: Any, where: str) -> Any:
     """Rename the keys of a map, or of a list of KEY=VALUE strings. Anything else is left for the parser to reject."""
     try:
         if isinstance(value, dict):

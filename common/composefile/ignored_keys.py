@@ -17,7 +17,7 @@ _SUPPORTED_KEYS = {
     "services.*": (EXTENSION_KEY,),
     "volumes.*": (EXTENSION_KEY,),
     "services.*.deploy": ("x-autoscale",),
-    "services.*.deploy.update_config": ("x-canary", *UPDATE_KEYS.with_old_names(["x-promote_after"])),
+    "services.*.deploy.update_config": ("x-canary", "x-promote_after"),
 }
 # Users choose the keys of these maps.
 _FREE_FORM_MAPS = {
@@ -97,10 +97,11 @@ def _explain(key: str, pattern: str) -> str:
         return f"keys under {EXTENSION_KEY} have no x- prefix"
     for candidate in _SUPPORTED_KEYS.get(pattern, ()):
         if is_near_miss(name, candidate.removeprefix("x-")):
-            return f"did you mean {UPDATE_KEYS.current_name(candidate)!r}?"
-    if hint := _placement_hint(EXTENSION_KEY if _resembles_extension_key(key) else key):
+            return f"did you mean {candidate!r}?"
+    if hint := _placement_hint(EXTENSION_KEY if _resembles_extension_key(key) else UPDATE_KEYS.current_name(key)):
         return hint
     option = name.removeprefix("shoal-").removeprefix("shoal.").replace("-", "_")
+    option = SERVICE_KEYS.current_name(VOLUME_KEYS.current_name(option))
     return f"use {option} under {parent}" if (parent := _find_option_parent(option)) else ""
 
 
@@ -108,12 +109,12 @@ def _find_option_parent(option: str) -> str:
     """Return the path of the map that holds an option without an `x-` form, or ""."""
     from common.compose import extensions, volume_options  # these import the model, which would slow down every command
 
-    if option in VOLUME_KEYS.with_old_names(volume_options.KEYS):
+    if option in volume_options.KEYS:
         return "volumes.NAME.x-shoal"
-    return "services.NAME.x-shoal" if option in SERVICE_KEYS.with_old_names(extensions.SERVICE_EXTENSION_KEYS) else ""
+    return "services.NAME.x-shoal" if option in extensions.SERVICE_EXTENSION_KEYS else ""
 
 
 def _placement_hint(key: str) -> str:
     """Return where `key` is supported, or "" if it is supported nowhere."""
     parents = " or ".join(pattern.replace("*", "NAME") for pattern, keys in _SUPPORTED_KEYS.items() if key in keys)
-    return parents and f"{UPDATE_KEYS.current_name(key)} belongs directly under {parents}"
+    return parents and f"{key} belongs directly under {parents}"

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from common.compose.errors import MAX_ERRORS, ComposeError
 from common.compose.keys import check_compose_keys, require_compose_map
 from common.compose.names import EXTENSION_KEY, SECTIONS
-from common.compose.spelling import key_path_aliases, with_current_key_names
+from common.compose.spelling import find_old_spellings, with_current_names
 from common.compose.unsupported import UNSUPPORTED_TOP_KEYS, reject_unsupported_keys
 from common.compose.values import as_str
 from common.composefile.budget import ComposeExpansionBudget
@@ -136,7 +136,7 @@ class MergedComposeFiles:
 
     def locate_error(self, error: ComposeError) -> FileProblem:
         """Return the error's message with its file and line, naming the unset variable that caused it, if any."""
-        names = [var.name for var in self.unset if var.path in key_path_aliases(error.where)]
+        names = [var.name for var in self.unset if var.path == error.where]
         text = error.message + "".join(f": {name} is not set" for name in names[:1])
         return FileProblem(*_find_line(self._files, error.where), text)
 
@@ -217,7 +217,7 @@ def load_compose(
         with _locate_errors([file]):
             budget.add_values(file.content, "")
             if not variables:
-                return with_current_key_names(file.content)
+                return _check_spelling(file, file.content)
             result: dict[str, Any] = interpolate(
                 file.content,
                 env,
@@ -227,7 +227,7 @@ def load_compose(
                 on_unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
                 budget=budget,
             )
-            return with_current_key_names(result)
+            return _check_spelling(file, result)
 
     @cache
     def parse_file(path: str) -> list[YamlDocument]:
@@ -294,6 +294,15 @@ def project_directory(paths: Sequence[str], override: str = "") -> str:
     return os.getcwd() if paths[0] == "-" else os.path.dirname(os.path.abspath(paths[0]))
 
 
+def _check_spelling(file: YamlDocument, content: dict[str, Any]) -> dict[str, Any]:
+    """Return the file's `content`, ready for merging. Raises InvalidFile with the line of each old spelling."""
+    errors = find_old_spellings(content)[:MAX_ERRORS]
+    problems = [FileProblem(*_find_line([file], error.where), error.message) for error in errors]
+    if problems:
+        raise InvalidFile(*sorted(problems))
+    return with_current_names(content)  # a label may have dashes in one file and underscores in another
+
+
 @contextmanager
 def _locate_errors(files: Sequence[YamlDocument]) -> Iterator[None]:
     """Convert a ComposeError raised in the block to an InvalidArgument with file and line."""
@@ -308,13 +317,12 @@ def _format_error(files: Sequence[YamlDocument], error: ComposeError) -> str:
 
 
 def _find_line(files: Sequence[YamlDocument], path: str) -> tuple[str, int]:
-    """Return the file and line with the longest match for `path`, in any spelling. On a tie, the last file wins."""
+    """Return the file and line with the longest match for `path`. On a tie, the last file wins."""
     matches = []
     for file in reversed(files):
-        for spelling in key_path_aliases(path):
-            length, line = file.find(spelling)
-            matches.append((len(spelling) - length, (file.name, line)))
-    return min(matches, key=lambda match: match[0])[1] if matches else ("", 0)
+        length, line = file.find(path)
+        matches.append((length, (file.name, line)))
+    return max(matches, key=lambda match: match[0])[1] if matches else ("", 0)
 
 
 def sanitize_project_name(name: str) -> str:

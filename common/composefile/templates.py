@@ -6,7 +6,8 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from common.compose.names import EXTENSION_KEY
+from common.compose.names import EXTENSION_KEY, Sections
+from common.compose.spelling import with_current_key_names
 from common.compose.variables import DOTENV, ENV_FILE_USE, PROJECT_TEMPLATE, SELECTION_VARIABLES
 from common.composefile.dotenv import find_dotenv_references
 from common.composefile.env_files import EnvFile, find_inherited_names, read_env_files
@@ -33,19 +34,20 @@ def build_variable_templates(compose: MergedComposeFiles) -> dict[str, dict[str,
         uses[".".join(use.path[:2]) if len(use.path) > 1 else PROJECT_TEMPLATE].append(use)
 
     services = {f"services.{name}": name for name in compose["services"]}
-    templates = {key: _build_template(compose, uses[key]) for key in {*uses, *services}}
+    sources = with_current_key_names(compose.uninterpolated.sections)
+    templates = {key: _build_template(compose, sources, uses[key]) for key in {*uses, *services}}
     for key, name in services.items():
         _add_env_files(templates[key], name, compose)
     return {key: {field: value for field, value in templates[key].items() if value != {}} for key in sorted(templates)}
 
 
-def _build_template(compose: MergedComposeFiles, uses: Sequence[VariableUse]) -> dict[str, Any]:
+def _build_template(compose: MergedComposeFiles, sources: Sections, uses: Sequence[VariableUse]) -> dict[str, Any]:
     settings = {}
     fixed: dict[str, str] = {}
     for path, used, *_ in uses:
         if _is_applied_by_managers(path):
             section, name, key = path[:3]
-            settings[key] = compose.uninterpolated.sections[section][name][key]
+            settings[key] = sources[section][name][key]
         else:
             fixed |= dict.fromkeys(sorted(used), ".".join(path))
 

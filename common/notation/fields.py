@@ -12,9 +12,9 @@ from common.text.booleans import parse_bool
 def parse_csv_options(
     text: str, allowed: Iterable[str] = (), renames: RenamedKeys = NO_RENAMES
 ) -> list[tuple[str, str | None]]:
-    """Return (lowercase name, value or None) pairs in order. Quotes protect commas, and old names become current ones.
+    """Return (lowercase name, value or None) pairs in order. Quotes protect commas.
 
-    Raises ValueError for a name not in `allowed`, and for two spellings of one name.
+    Raises ValueError for a name not in `allowed`, with the current name if it is in `renames`.
     """
     try:
         cells = next(csv.reader([text], strict=True), [])
@@ -24,13 +24,13 @@ def parse_csv_options(
     for cell in cells:
         name, equals, value = cell.partition("=")
         name = name.strip().lower()
-        if allowed and renames.current_name(name) not in allowed:
+        renames.check_current(name)
+        if allowed and name not in allowed:
             raise ValueError(f"invalid field {name!r} in {text!r}: supported fields are {', '.join(allowed)}")
         fields.append((name, value if equals else None))
     if not fields:
         raise ValueError("invalid argument: the value is empty")
-    renames.check_unambiguous(name for name, _ in fields)
-    return [(renames.current_name(name), value) for name, value in fields]
+    return fields
 
 
 def parse_bool_field(name: str, value: str | None) -> bool:

@@ -1,8 +1,8 @@
-"""Lists the keys, labels and flags that were renamed, and converts between their spellings.
+"""Lists the keys, labels and flags that were renamed.
 
-Users may write either spelling. Parsers, help and messages use the current spelling. Stored specs and requests use the old spelling,
-so that specs stay unchanged when a user switches and nodes of earlier releases can read them. docs/reference/renamed.md is generated
-from these tables.
+Users' files and flags must have the current spelling, and an old one is rejected with a hint from these tables. Stored specs,
+revisions and requests have the old spelling for good: a renamed mount label would replace tasks, and a stored label that is no longer
+known would silently lose its effect. The API accepts both spellings, because clients send stored specs back.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ T = TypeVar("T")
 
 
 class RenamedKeys:
-    """Maps the old names of one `place`, such as the keys of a route, to their current names.
+    """Maps the old names of one place, such as the keys of a route, to their current names.
 
     With `dashes`, a current name may also be written with dashes instead of underscores.
     """
 
-    def __init__(self, place: str, current_by_old: Mapping[str, str], *, dashes: bool = False) -> None:
-        self.place, self.current_by_old = place, current_by_old
+    def __init__(self, current_by_old: Mapping[str, str], *, dashes: bool = False) -> None:
+        self.current_by_old = current_by_old
         self._old_by_current = {current: old for old, current in current_by_old.items()}
         if dashes:
             self._old_by_current |= {current.replace("_", "-"): old for old, current in current_by_old.items()}
@@ -30,6 +30,14 @@ class RenamedKeys:
 
     def old_name(self, name: str) -> str:
         return self._old_by_current.get(name, name)
+
+    def describe_rename(self, old: str) -> str:
+        return f"{old} was renamed: use {self.current_by_old[old]}"
+
+    def check_current(self, name: str) -> None:
+        """Raise ValueError if `name` is an old spelling."""
+        if name in self.current_by_old:
+            raise ValueError(self.describe_rename(name))
 
     def check_unambiguous(self, names: Iterable[str]) -> None:
         """Raise ValueError if `names` has two spellings of one name."""
@@ -51,45 +59,37 @@ class RenamedKeys:
         return [*current, *(old for old, name in self.current_by_old.items() if name in current)]
 
 
-NO_RENAMES = RenamedKeys("", {})
+NO_RENAMES = RenamedKeys({})
 
 _VOLUME = {"after": "failover_after", "before": "pre_copy", "behind": "post_copy"}
 _ROUTE_LABEL = {"also": "redirect_from", "users": "basic_auth_users", "login": "forward_auth"}
 _ROUTE = {**_ROUTE_LABEL, "accounts": "basic_auth_secret", "errors": "error_pages", "raw": "haproxy_config"}
 
-VOLUME_KEYS = RenamedKeys("`volumes.NAME.x-shoal`", _VOLUME)
-SERVICE_KEYS = RenamedKeys("`services.NAME.x-shoal`", {"one_by_one": "ordered_start"})
-ROUTE_KEYS = RenamedKeys("`services.NAME.x-shoal.web`", _ROUTE)
-UPDATE_KEYS = RenamedKeys(
-    "`services.NAME.deploy.update_config`", {"then": "promote_after", "x-then": "x-promote_after"}
-)
+VOLUME_KEYS = RenamedKeys(_VOLUME)
+SERVICE_KEYS = RenamedKeys({"one_by_one": "ordered_start"})
+ROUTE_KEYS = RenamedKeys(_ROUTE)
+UPDATE_KEYS = RenamedKeys({"then": "promote_after", "x-then": "x-promote_after"})
 
-MOUNT_LABELS = RenamedKeys(
-    "Label of a mount", {f"shoal.{old}": f"shoal.{new}" for old, new in {**_VOLUME, "anew": "reprovision"}.items()}
-)
-SERVICE_LABELS = RenamedKeys(
-    "Label of a service", {f"shoal.web.{old}": f"shoal.web.{new}" for old, new in _ROUTE_LABEL.items()}, dashes=True
-)
+MOUNT_LABELS = RenamedKeys({f"shoal.{old}": f"shoal.{new}" for old, new in {**_VOLUME, "anew": "reprovision"}.items()})
+SERVICE_LABELS = RenamedKeys({f"shoal.web.{old}": f"shoal.web.{new}" for old, new in _ROUTE_LABEL.items()}, dashes=True)
 
-ROUTE_FIELDS = RenamedKeys("Field of `--web`", {old: new.replace("_", "-") for old, new in _ROUTE.items()})
-VOLUME_POLICIES = RenamedKeys("`shoal swarm update --volumes`", {"home": "pinned"})
-NOTIFICATION_TOPICS = RenamedKeys("`shoal notify add --only`", {"accounts": "credentials"})
-REGISTRY_COMMANDS = RenamedKeys("`shoal registry`", {"accounts": "credentials"})
-FLAGS = (  # a command accepts the old flag if it declares the current one
-    RenamedKeys("`shoal cluster backup`", {"--unsealed": "--unencrypted"}),
-    RenamedKeys("`shoal registry update`", {"--patience": "--replace-after"}),
-    RenamedKeys(
-        "`shoal service create`, `update`",
-        {"--one-by-one": "--ordered-start", "--update-then": "--update-promote-after"},
-    ),
-    RenamedKeys("`shoal stack follow`", {"--account": "--registry-auth"}),
-    RenamedKeys("`shoal volume restore`", {"--node": "--from-node", "--set-aside": "--rename-existing"}),
-    RenamedKeys("`shoal web update`", {"--account": "--eab-key-id", "--account-key-file": "--eab-key-file"}),
-)
+ROUTE_FIELDS = RenamedKeys({old: new.replace("_", "-") for old, new in _ROUTE.items()})  # of --web
+VOLUME_POLICIES = RenamedKeys({"home": "pinned"})
+NOTIFICATION_TOPICS = RenamedKeys({"accounts": "credentials"})
+REGISTRY_COMMANDS = RenamedKeys({"accounts": "credentials"})
+_OLD_FLAG_BY_CURRENT = {
+    "--unencrypted": "--unsealed",
+    "--replace-after": "--patience",
+    "--ordered-start": "--one-by-one",
+    "--update-promote-after": "--update-then",
+    "--registry-auth": "--account",
+    "--from-node": "--node",
+    "--rename-existing": "--set-aside",
+    "--eab-key-id": "--account",
+    "--eab-key-file": "--account-key-file",
+}
 
 
 def flag_renames(declared: Container[str]) -> RenamedKeys:
     """Return the renamed flags among those that one command declares."""
-    return RenamedKeys(
-        "", {old: new for table in FLAGS for old, new in table.current_by_old.items() if new in declared}
-    )
+    return RenamedKeys({old: current for current, old in _OLD_FLAG_BY_CURRENT.items() if current in declared})

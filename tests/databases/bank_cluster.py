@@ -41,7 +41,7 @@ class BankCluster:
         (self.directory / "ledger").mkdir()
         self.lab.managers[0].shoal("swarm", "update", "--shared-paths", str(self.directory))
         file = self.directory / "compose.json"
-        volume_spec = {"x-shoal": {"copies": 1, "after": f"{FAILOVER_AFTER}s"}}
+        volume_spec = {"x-shoal": {"copies": 1, "failover_after": f"{FAILOVER_AFTER}s"}}
         services = {name: self._service(name) for name in self.names}
         file.write_text(
             json.dumps({"name": PROJECT, "services": services, "volumes": dict.fromkeys(self.names, volume_spec)})

@@ -222,7 +222,7 @@ class LabDatabaseCluster:
 
     def back_up_cluster(self) -> bool:
         (self._directory / "state").unlink(missing_ok=True)
-        return self._run("cluster", "backup", "--unsealed", str(self._directory / "state"))
+        return self._run("cluster", "backup", "--unencrypted", str(self._directory / "state"))
 
     def restore_cluster(self) -> bool:
         if not (state := self._directory / "state").exists():

@@ -24,7 +24,7 @@ services:
     volumes: ["data:/data"]
 volumes:
   data:
-    x-shoal: {copies: 2, after: 30s}
+    x-shoal: {copies: 2, failover_after: 30s}
 """
 
 

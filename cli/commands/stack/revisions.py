@@ -30,7 +30,7 @@ from cli.stack.options import project_options
 from cli.stack.selection import select_stack
 from cli.stack.watch.status import warn_about_unreachable_services
 from common.compose.names import STACK_LABEL
-from common.compose.spelling import with_current_key_names
+from common.compose.spelling import with_current_names
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan
@@ -151,9 +151,7 @@ def require_revisions(stack: StackDetailJson) -> list[RevisionJson]:
 def _revision_lines(revision: RevisionJson) -> list[str]:
     """Render a revision as YAML lines, with image digests and a content fingerprint for each secret and config."""
     project = {
-        section: {**entries}
-        for section, entries in with_current_key_names(revision.get("Project", {})).items()
-        if entries
+        section: {**entries} for section, entries in with_current_names(revision.get("Project", {})).items() if entries
     }
     for key, image in (revision.get("Images") or {}).items():
         if digest := image.get("Digest"):

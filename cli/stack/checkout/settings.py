@@ -16,6 +16,7 @@ from common.composefile.contents import SECTIONS
 from common.composefile.load import MergedComposeFiles
 from common.composefile.normalize import normalize_project
 from common.composefile.project_paths import find_project_paths
+from common.notation.renamed import MOUNT_LABELS, SERVICE_LABELS
 from common.project_paths import display_path
 from common.projectfiles.deployed import MOVED_TO_KEY, PATH_KEY, host_source, service_mounts
 
@@ -36,7 +37,14 @@ class Setting(NamedTuple):
         return cls(".".join(path[:2]), ".".join(path[2:]))
 
     def __str__(self) -> str:
-        return self.key if self.owner == PROJECT_TEMPLATE else f"{self.owner}.{self.key}".removesuffix(".")
+        if self.owner == PROJECT_TEMPLATE:
+            return self.key
+
+        key = self.key
+        prefix = "labels." if self.owner.startswith("volumes.") else "deploy.labels."
+        if key.startswith(prefix):
+            key = prefix + SERVICE_LABELS.current_name(MOUNT_LABELS.current_name(key.removeprefix(prefix)))
+        return f"{self.owner}.{key}".removesuffix(".")
 
     @property
     def service(self) -> str:
@@ -46,9 +54,12 @@ class Setting(NamedTuple):
 
 
 def flatten_project(sections: Sections, extension: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """Return the values by object and key. A list counts as one value."""
+    """Return the values by object and key. A list counts as one value.
+
+    Labels have their stored names, because revisions record these keys.
+    """
     objects = {PROJECT_TEMPLATE: dict(_flatten({EXTENSION_KEY: extension}))}
-    for section, entries in sections.items():
+    for section, entries in with_current_key_names(sections).items():
         for name, entry in entries.items():
             deployed = {key: value for key, value in entry.items() if key not in _UNDEPLOYED_KEYS}
             objects[f"{section}.{name}"] = {"": True, **dict(_flatten(deployed))}

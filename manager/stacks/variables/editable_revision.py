@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.compose.errors import ComposeError
-from common.compose.spelling import with_current_key_names
+from common.compose.spelling import with_current_key_names, with_current_names
 from common.compose.values import as_key_value_map
 from common.composefile.budget import ComposeExpansionBudget
 from common.composefile.interpolate import escape_dollars, referenced_variables
@@ -24,7 +24,7 @@ from manager.stacks.variables.variable_templates import (
 
 
 def describe_editable_revision(revision: Revision, templates: Mapping[str, VariableTemplate]) -> EditableRevision:
-    project = escape_dollars(with_current_key_names(revision.project))
+    project = escape_dollars(with_current_key_names(revision.project))  # the form of the templates
     defaults, overrides = _find_checkout_values(templates.values())
     budget = ComposeExpansionBudget()
     completed = {**templates}
@@ -42,7 +42,11 @@ def describe_editable_revision(revision: Revision, templates: Mapping[str, Varia
         if "env_file" in definition:
             env_files[key] = {file.name: file.local for file in template.files}
     return EditableRevision(
-        project=project, defaults=defaults, overrides=overrides, env_files=env_files, templates=completed
+        project=with_current_names(project),
+        defaults=defaults,
+        overrides=overrides,
+        env_files=env_files,
+        templates=completed,
     )
 
 

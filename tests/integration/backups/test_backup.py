@@ -115,7 +115,7 @@ def test_standalone_node_can_be_backed_up_and_restored(tmp_path: Path) -> None:
         node.shoal("env", "set", "-p", "shop", "KEY=hush")
         file = tmp_path / "cluster.backup"
         assert "a passphrase is required" in node.shoal("cluster", "backup", str(file)).stderr
-        result = node.shoal("cluster", "backup", "--unsealed", str(file))
+        result = node.shoal("cluster", "backup", "--unencrypted", str(file))
         assert "not encrypted" in result.stderr
         fresh.docker("load", "-i", str(busybox_archive()))
         services = Services(fresh)
@@ -125,7 +125,7 @@ def test_standalone_node_can_be_backed_up_and_restored(tmp_path: Path) -> None:
         services.close()
         file.write_bytes(file.read_bytes()[:-1])
         assert "is corrupt" in fresh.shoal("cluster", "restore", str(file)).stderr
-        assert node.shoal("cluster", "backup", "--unsealed", str(file)).returncode == 0
+        assert node.shoal("cluster", "backup", "--unencrypted", str(file)).returncode == 0
         address_flags = ("--listen-addr", "0.0.0.0:2400", "--advertise-addr", f"{fresh.address}:2400")
         result = fresh.shoal("cluster", "restore", *address_flags, str(file))
         assert result.returncode == 0, result.stderr

@@ -87,7 +87,7 @@ def test_backup_of_live_database_restores_consistently(shoald: Daemon, bank: str
         verified.stderr
     )
 
-    restore_args = ("volume", "restore", "data", "--from", target, "--set-aside")
+    restore_args = ("volume", "restore", "data", "--from", target, "--rename-existing")
     assert "is in use" in shoald.shoal(*restore_args).stderr
     shoald.remove_containers("bank")
     assert shoald.shoal(*restore_args).returncode == 0

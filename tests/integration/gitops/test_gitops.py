@@ -81,7 +81,7 @@ def test_synced_services_get_registry_credentials_for_private_images(
     registry = f"localhost:{port}"
     image = f"{registry}/app:1"
     with docker_registry(leader, port, account=("me", TOKEN)):
-        refused = leader.shoal("stack", "follow", "--account", registry, "-p", "private", url)
+        refused = leader.shoal("stack", "follow", "--registry-auth", registry, "-p", "private", url)
         assert "run `shoal login` first" in refused.stderr
         leader.shoal("login", "-u", "me", "--password-stdin", registry, stdin=TOKEN)
         leader.docker("load", "-i", str(busybox_archive()))
@@ -89,7 +89,7 @@ def test_synced_services_get_registry_credentials_for_private_images(
         assert leader.shoal("push", image).returncode == 0
         service = f"{{image: '{image}', command: sleep 100000, stop_signal: SIGKILL, pull_policy: always}}"
         source.commit({"compose.yaml": f"services: {{app: {service}}}"})
-        result = leader.shoal("stack", "follow", "--account", registry, "-p", "private", url)
+        result = leader.shoal("stack", "follow", "--registry-auth", registry, "-p", "private", url)
         assert result.returncode == 0, result.stderr
         until(lambda: is_running(leader, "private_app"), "the private image was pulled", every=0.1)
         assert "@sha256:" in leader.docker("service", "inspect", "private_app"), "the image is pinned by digest"

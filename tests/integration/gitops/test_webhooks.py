@@ -116,7 +116,7 @@ def test_webhooks_serve_nothing_else_and_exist_only_at_the_domain(
 
 def test_secret_is_restored_with_a_cluster_backup(shoald: Daemon, secret: str, tmp_path: Path) -> None:
     backup = tmp_path / "cluster.backup"
-    shoal(shoald, "cluster", "backup", "--unsealed", str(backup))
+    shoal(shoald, "cluster", "backup", "--unencrypted", str(backup))
     assert secret.encode() not in backup.read_bytes()
     with daemon() as fresh:
         shoal(fresh, "cluster", "restore", "--advertise-addr", fresh.address, str(backup))

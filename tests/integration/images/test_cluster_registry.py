@@ -19,7 +19,7 @@ REPOSITORY = "localhost:5000/team/app"
 @pytest.fixture(scope="module")
 def lab() -> Iterator[ClusterLab]:
     with make(managers=1, workers=2) as cluster_lab:
-        cluster_lab.managers[0].shoal("registry", "update", "--patience", "1s")
+        cluster_lab.managers[0].shoal("registry", "update", "--replace-after", "1s")
         yield cluster_lab
 
 

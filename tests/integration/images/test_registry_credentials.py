@@ -65,7 +65,7 @@ def test_services_pull_with_cluster_credentials_on_any_node(
         )
         login = manager.shoal("registry", "login", "-u", "me", "--password-stdin", registry, stdin=PASSWORD)
         assert (login.returncode, registry in login.stdout) == (0, True), login.stderr
-        (entry,) = (json.loads(line) for line in manager.shoal("registry", "accounts", "--json").stdout.splitlines())
+        (entry,) = (json.loads(line) for line in manager.shoal("registry", "credentials", "--json").stdout.splitlines())
         assert (entry["Registry"], entry["Username"], entry["Status"]) == (registry, "me", "ok")
 
         manager.docker(*create, "--name", "app", f"{registry}/app:1", "sleep", "100000")
@@ -76,7 +76,7 @@ def test_services_pull_with_cluster_credentials_on_any_node(
             files = [file for file in node.root.rglob("*") if file.is_file()]
             assert not [file for file in files if PASSWORD.encode() in file.read_bytes()]
         assert manager.shoal("registry", "logout", registry).returncode == 0
-        assert manager.shoal("registry", "accounts", "-q").stdout == ""
+        assert manager.shoal("registry", "credentials", "-q").stdout == ""
         manager.docker("service", "rm", "app", "without")
 
 

@@ -50,7 +50,7 @@ def test_canary_is_promoted_automatically_after_delay(services: Services) -> Non
     services.create("web", "--replicas", "3", "--env", "V=1", "--update-monitor", "100ms")
     services.until_running("web", 3)
     result = services.daemon.shoal(
-        "service", "update", "--update-canary", "1", "--update-then", "2s", "--env-add", "V=2", "web"
+        "service", "update", "--update-canary", "1", "--update-promote-after", "2s", "--env-add", "V=2", "web"
     )
     assert (result.returncode, "the rest will be updated at" in result.stdout) == (0, True), result
     assert versions(services) == ["V=2"] * 3

@@ -113,9 +113,9 @@ services:
     volumes: ["good:/good", "bad:/bad"]
 volumes:
   good:
-    x-shoal: {copies: 1, pause: off, before: sh -c 'echo all >/good/dump', behind: rm /good/dump}
+    x-shoal: {copies: 1, pause: off, pre_copy: sh -c 'echo all >/good/dump', post_copy: rm /good/dump}
   bad:
-    x-shoal: {copies: 1, before: sh -c 'echo no room; exit 3', behind: touch /bad/behind}
+    x-shoal: {copies: 1, pre_copy: sh -c 'echo no room; exit 3', post_copy: touch /bad/behind}
 """
 
 

@@ -23,7 +23,7 @@ services:
     volumes: ["data:/data"]
 volumes:
   data:
-    x-shoal: {{copies: 1, after: {FAILOVER_AFTER}s}}
+    x-shoal: {{copies: 1, failover_after: {FAILOVER_AFTER}s}}
 """
 
 
@@ -74,7 +74,7 @@ def test_partitioned_primary_is_fenced_before_replica_is_promoted(lab_cluster: C
 def redeploy(lab_cluster: ClusterLab, directory: Path, options: str) -> tuple[Host, Host]:
     """Replace the volume's failover timeout with `options`. Return the primary and the replica's node."""
     file = directory / "compose.yaml"
-    file.write_text(COMPOSE_FILE.replace(f"after: {FAILOVER_AFTER}s", options))
+    file.write_text(COMPOSE_FILE.replace(f"failover_after: {FAILOVER_AFTER}s", options))
     lab_cluster.managers[0].shoal("up", "--wait", "-f", str(file), "-p", "shop")
     primary = writing_host(lab_cluster)
     return primary, next(host for host in lab_cluster.workers if host is not primary)

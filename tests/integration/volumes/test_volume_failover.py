@@ -18,9 +18,9 @@ services:
     volumes: ["data:/data", "dumps:/dumps"]
 volumes:
   dumps:
-    x-shoal: {copies: 1, after: 30s, pause: off, before: sh -c 'cat /data/runs >/dumps/all || true', behind: rm -f /dumps/all}
+    x-shoal: {copies: 1, failover_after: 30s, pause: off, pre_copy: sh -c 'cat /data/runs >/dumps/all || true', post_copy: rm -f /dumps/all}
   data:
-    x-shoal: {copies: 1, after: 30s}
+    x-shoal: {copies: 1, failover_after: 30s}
 """
 
 

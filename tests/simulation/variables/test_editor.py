@@ -86,7 +86,7 @@ def test_edit_cannot_apply_half_of_a_rotation(laptop: Checkout, clone: Checkout,
 
 
 @pytest.mark.parametrize(
-    ("section", "setting"), [("secrets", "basic_auth_secret: team"), ("configs", "errors: {503: team}")]
+    ("section", "setting"), [("secrets", "basic_auth_secret: team"), ("configs", "error_pages: {503: team}")]
 )
 def test_edit_keeps_a_file_that_only_a_route_uses(
     laptop: Checkout, clone: Checkout, section: str, setting: str

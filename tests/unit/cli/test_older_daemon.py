@@ -16,7 +16,9 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
 
 
-@pytest.mark.parametrize("command", ["node rebalance", "registry accounts", "service approve web", "service run web"])
+@pytest.mark.parametrize(
+    "command", ["node rebalance", "registry credentials", "service approve web", "service run web"]
+)
 def test_unsupported_commands_suggest_an_upgrade(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str
 ) -> None:

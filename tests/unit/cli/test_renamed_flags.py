@@ -1,7 +1,6 @@
-"""Tests that the old spellings of renamed flags and values still work and are not advertised."""
+"""Tests that the old spellings of renamed flags and values are rejected with the current one."""
 
 import json
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -50,37 +49,45 @@ def spec_from_create(args: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(("path", "old", "current", "rest"), FLAGS)
-def test_old_flag_is_equivalent_and_hidden(
-    path: str, old: str, current: str, rest: str, capsys: pytest.CaptureFixture[str]
+def test_old_flag_is_rejected_with_the_current_one(
+    daemon: FakeDaemon, path: str, old: str, current: str, rest: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert parse_params(path, old + rest) == parse_params(path, current + rest)
-    assert run_command_line([*path.split(), "--help"]) == 0
-    output = capsys.readouterr()
-    assert {old, current} & {*re.findall(r"--[\w-]+", output.out)} == {current}
-    assert not output.err
+    assert parse_params(path, current + rest)
+    assert run_command_line(["-H", daemon.url, *path.split(), *(old + rest).split()]) == 125
+    assert f"{old} was renamed: use {current}\n" in capsys.readouterr().err
+    assert not daemon.requests
 
 
-def test_old_command_is_equivalent_and_hidden() -> None:
-    old, current = (ROOT["registry"].target[name] for name in ("accounts", "credentials"))
-    assert old.target == current.target
-    assert (bool(old.section), bool(current.section)) == (False, True)
+@pytest.mark.parametrize(
+    ("args", "old", "current"),
+    [
+        ("registry {}", "accounts", "credentials"),
+        ("swarm update --volumes {}", "home", "pinned"),
+        ("notify add ops https://a.example.com --only {}", "accounts", "credentials"),
+        ("service create --web address=a.com,{}=b.com busybox", "also", "redirect-from"),
+        ("service update --web-add address=a.com,{}=b web", "accounts", "basic-auth-secret"),
+        ("service create -l {}=ann:hash busybox", "shoal.web.users", "shoal.web.basic_auth_users"),
+        ("service update --label-add {}=b.com web", "shoal.web.also", "shoal.web.redirect_from"),
+        ("service create --mount target=/d,volume-label={}=never busybox", "shoal.after", "shoal.failover_after"),
+        ("service update --mount-add target=/d,volume-label={}=sync web", "shoal.before", "shoal.pre_copy"),
+    ],
+)
+def test_old_command_or_value_is_rejected_with_the_current_one(
+    daemon: FakeDaemon, args: str, old: str, current: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run_command_line(["-H", daemon.url, *args.format(old).split()]) != 0
+    assert f"{old} was renamed: use {current}\n" in capsys.readouterr().err
+    assert not daemon.requests
 
 
-def test_both_spellings_of_a_flag_are_rejected() -> None:
-    with pytest.raises(click.UsageError, match=r"--patience and --replace-after .* keep only --replace-after"):
-        parse_params("registry update", "--patience 1m --replace-after=2m")
-
-
-def test_values_and_container_arguments_are_not_renamed() -> None:
-    params = parse_params("service create", "--one-by-one --hostname --update-then busybox --one-by-one")
+def test_values_and_container_arguments_are_not_checked() -> None:
+    params = parse_params("service create", "--hostname --update-then busybox --one-by-one")
     assert (params["hostname"], params["words"]) == ("--update-then", ("--one-by-one",))
 
 
 @pytest.mark.parametrize(
     ("args", "expected"),
     [
-        ("cluster backup --unseald file", "--unencrypted"),
-        ("registry acounts", "credentials"),
         ("swarm update --volumes nowhere", "'pinned', 'any'"),
         ("service create --web address=a.com,nothing=1 busybox", "redirect-from"),
     ],
@@ -93,10 +100,8 @@ def test_suggestions_use_current_names(args: str, expected: str, capsys: pytest.
 @pytest.mark.parametrize(
     ("args", "path", "field", "expected"),
     [
-        ("swarm update --volumes home", "volumes", "Homes", True),
         ("swarm update --volumes pinned", "volumes", "Homes", True),
         ("swarm update --volumes any", "volumes", "Homes", False),
-        ("notify add ops https://a.example.com --only accounts", "receivers", "Topics", ["accounts"]),
         ("notify add ops https://a.example.com --only credentials", "receivers", "Topics", ["accounts"]),
     ],
 )
@@ -111,22 +116,14 @@ def test_renamed_values_send_the_released_request(
 def test_fields_and_labels_are_sent_with_old_names() -> None:
     template = "--web address=a.com,{}=b.com -l shoal.web.{}=c.com --mount source=d,target=/d,volume-label=shoal.{}=1m"
     spec = spec_from_create(template.format("redirect-from", "redirect_from", "failover_after"))
-    assert spec == spec_from_create(template.format("also", "also", "after"))
+    assert spec["Web"][0]["Also"] == ["b.com"]
     assert spec["Labels"] == {"shoal.web.also": "c.com"}
     assert spec["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"]["Labels"] == {"shoal.after": "1m"}
 
 
-@pytest.mark.parametrize(
-    "args",
-    [
-        "--web address=a.com,also=b.com,redirect-from=c.com",
-        "-l shoal.web.also=b.com -l shoal.web.redirect_from=c.com",
-        "--mount source=d,target=/d,volume-label=shoal.after=1m,volume-label=shoal.failover_after=1m",
-    ],
-)
-def test_both_spellings_of_a_field_or_label_are_rejected(args: str) -> None:
+def test_two_spellings_of_a_label_are_rejected() -> None:
     with pytest.raises(click.UsageError, match="two names for one setting"):
-        spec_from_create(args)
+        spec_from_create("-l shoal.web.redirect-from=b.com -l shoal.web.redirect_from=c.com")
 
 
 @pytest.mark.parametrize(
@@ -134,8 +131,10 @@ def test_both_spellings_of_a_field_or_label_are_rejected(args: str) -> None:
     [
         ("--label-add shoal.web.redirect_from=b.com", {"shoal.web.also": "b.com"}),
         ("--label-rm shoal.web.redirect_from", {}),
+        ("--label-rm shoal.web.also", {}),
+        ("--label-add team=a", {"shoal.web.also": "a.com", "team": "a"}),
     ],
 )
-def test_update_edits_the_stored_label_by_its_current_name(args: str, expected: dict[str, str]) -> None:
+def test_update_edits_the_stored_label_under_its_old_name(args: str, expected: dict[str, str]) -> None:
     stored = {"Labels": {"shoal.web.also": "a.com"}}
     assert apply_update_options(stored, parse_args(update, *args.split(), "web"))["Labels"] == expected

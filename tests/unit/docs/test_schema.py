@@ -57,20 +57,23 @@ def test_schema_accepts_the_examples(validator: Draft7Validator) -> None:
     ("place", "settings"),
     [
         ("volume", "{copies: 2, failover_after: 1m30s, pause: off, pre_copy: sync, post_copy: [rm, /tmp/x]}"),
-        ("volume", "{copies: '2', after: 60s, pause: False, before: sync, behind: sync, x-note: anything}"),
+        ("volume", "{copies: '2', failover_after: 60s, pause: False, x-note: anything}"),
         ("volume", "{empty: allowed}"),
         ("volume", "{backup: offsite every=6h daily=7}"),
         ("volume", "{backup: {to: offsite, every: 6h, keep: {last: 3, daily: 7}}}"),
         ("volume", "null"),
         ("service", "{ordered_start: true, on_change: SIGHUP, on_unhealthy: replace}"),
-        ("service", "{one_by_one: yes, web: null}"),
+        ("service", "{ordered_start: yes, web: null}"),
         ("service", "{schedule: '0 3 * * *'}"),
         ("service", "{schedule: {cron: '@daily', timezone: Europe/Berlin, overlap: forbid, start_deadline: 1h}}"),
         ("service", "{web: [a.example.com, {address: b.example.com, port: 80, tls: off, max_body: 10m, rate: 20/s}]}"),
         ("service", "{web: {address: a.example.com, redirect_from: [b.example.com], error_pages: {503: sorry}}}"),
-        ("service", "{web: {address: a.example.com, also: b.example.com, accounts: admins, headers: [A=b]}}"),
+        (
+            "service",
+            "{web: {address: a.example.com, redirect_from: b.example.com, basic_auth_secret: admins, headers: [A=b]}}",
+        ),
         ("deploy", "{replicas: 2, update_config: {canary: 1, promote_after: approve, order: stop-first}}"),
-        ("deploy", "{update_config: {x-canary: 1, x-then: 5m}}"),
+        ("deploy", "{update_config: {x-canary: 1, x-promote_after: 5m}}"),
         ("deploy", "{x-autoscale: {min: 2, max: 10, cpu: 70%, down_after: 1m}}"),
     ],
 )
@@ -87,8 +90,7 @@ def test_schema_accepts_what_shoal_accepts(validator: Draft7Validator, place: st
         ("volume", "{copies: two}"),
         ("volume", "{copies: 8}"),
         ("volume", "{failover_after: 60}"),
-        ("volume", "{after: sh -c sync}"),
-        ("volume", "{after: 1m, failover_after: 1m}"),
+        ("volume", "{failover_after: sh -c sync}"),
         ("volume", "{pause: sometimes}"),
         ("volume", "{empty: true}"),
         ("volume", "{backup: {to: offsite, daily: 7}}"),
@@ -98,7 +100,6 @@ def test_schema_accepts_what_shoal_accepts(validator: Draft7Validator, place: st
         ("volume", "[copies: 2]"),
         ("service", "{copies: 2}"),
         ("service", "{on_unhealthy: restart}"),
-        ("service", "{ordered_start: true, one_by_one: true}"),
         ("service", "{schedule: {cron: '@daily', overlap: skip}}"),
         ("service", "{schedule: {cron: '@daily', time_zone: UTC}}"),
         ("service", "{web: [{port: 80}]}"),
@@ -108,7 +109,6 @@ def test_schema_accepts_what_shoal_accepts(validator: Draft7Validator, place: st
         ("service", "{web: {address: a.example.com, tls: true}}"),
         ("service", "{web: {address: a.example.com, rate: 20}}"),
         ("service", "{web: {address: a.example.com, max_body: large}}"),
-        ("service", "{web: [{address: a.example.com, also: b.example.com, redirect_from: c.example.com}]}"),
         ("deploy", "{autoscale: {min: 1, maximum: 3}}"),
         ("deploy", "{autoscale: {max: 3, cpu: 0.7}}"),
         ("deploy", "{update_config: {canary: 1, promote_after: later}}"),
@@ -118,6 +118,18 @@ def test_schema_rejects_what_shoal_rejects(validator: Draft7Validator, place: st
     project = project_with(place, settings)
     assert not is_accepted_by_shoal(project)
     assert not validator.is_valid(project)
+
+
+@pytest.mark.parametrize(
+    ("place", "settings"),
+    [
+        ("volume", "{after: 1m}"),
+        ("service", "{one_by_one: true}"),
+        ("service", "{web: [{address: a.example.com, also: b.example.com}]}"),
+    ],
+)
+def test_schema_rejects_old_spellings(validator: Draft7Validator, place: str, settings: str) -> None:
+    assert not validator.is_valid(project_with(place, settings))
 
 
 def test_schema_accepts_variables_and_partial_overrides(validator: Draft7Validator) -> None:

@@ -101,7 +101,7 @@ def test_gc_sends_options_and_prints_summary(tmp_path: Path, capsys: pytest.Capt
 
 
 def test_update_sends_replication_settings(tmp_path: Path) -> None:
-    requests = _run(tmp_path, {f"POST {PATH}/configure": json_response(None)}, "update --copies 3 --patience 1m")
+    requests = _run(tmp_path, {f"POST {PATH}/configure": json_response(None)}, "update --copies 3 --replace-after 1m")
     assert json.loads(requests[0][1]) == {"copies": 3, "patience": 60}
 
 

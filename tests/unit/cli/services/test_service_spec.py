@@ -190,9 +190,9 @@ def test_update_creates_missing_sections_with_defaults() -> None:
 def test_canary_can_be_added_changed_and_removed() -> None:
     spec = spec_from_update(EXISTING_SPEC, "--update-canary", "2")
     assert spec["Canary"] == {"Tasks": 2}
-    spec = spec_from_update(spec, "--update-then", "5m")
+    spec = spec_from_update(spec, "--update-promote-after", "5m")
     assert spec["Canary"] == {"Tasks": 2, "Quiet": 300 * 10**9}
-    assert spec_from_update(spec, "--update-then", "approve")["Canary"] == {"Tasks": 2, "Quiet": 0}
+    assert spec_from_update(spec, "--update-promote-after", "approve")["Canary"] == {"Tasks": 2, "Quiet": 0}
     assert "Canary" not in spec_from_update(spec, "--update-canary", "0")
 
 

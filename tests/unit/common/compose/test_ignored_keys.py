@@ -56,7 +56,7 @@ def test_ignored_key_outside_services_is_reported(tmp_path: Path, rest: str, exp
         ("x-shoal: *defaults", "x-shoal: &defaults {on_change: HUP}"),
         ("x-ports: [80]", "x-web: {x-shoal: {web: a.com}}"),
         ("x-shoal: {web: {address: a.com, headers: {x-shoal: a}}}", ""),
-        ("deploy: {x-autoscale: {max: 2}, update_config: {x-canary: 1, x-then: 1m}}", ""),
+        ("deploy: {x-autoscale: {max: 2}, update_config: {x-canary: 1, x-promote_after: 1m}}", ""),
         ("volumes: ['data:/data']", "volumes: {data: {x-shoal: {copies: 1}}}"),
     ],
 )

@@ -1,4 +1,4 @@
-"""Tests that compose files may use either spelling of a renamed key."""
+"""Tests that the old spelling of a renamed key is rejected in compose files, and still used in requests."""
 
 from pathlib import Path
 from typing import Any
@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from common.compose.project import translate_project
+from common.composefile.document import InvalidFile
 from common.composefile.load import MergedComposeFiles, load_compose
-from common.composefile.normalize import legacy_normalized_services, normalize_project
-from common.errors import InvalidArgument
+from common.composefile.normalize import normalize_project
 
 TEMPLATE = """
 services:
@@ -52,7 +52,7 @@ CURRENT_BY_OLD = {
     "errors": "error_pages",
     "raw": "haproxy_config",
 }
-OLD_FILE, CURRENT_FILE = TEMPLATE.format_map({old: old for old in CURRENT_BY_OLD}), TEMPLATE.format_map(CURRENT_BY_OLD)
+CURRENT_FILE = TEMPLATE.format_map(CURRENT_BY_OLD)
 APP = "services: {app: {image: busybox, volumes: ['data:/data']}}\n"
 
 
@@ -77,13 +77,63 @@ def error_messages(compose: MergedComposeFiles) -> list[str]:
     return [compose.format_error(error) for error in translate_project("shop", normalize_project(compose)).errors]
 
 
-def test_both_spellings_send_the_same_project_with_old_names(tmp_path: Path) -> None:
-    old, current = (load(tmp_path, text) for text in (OLD_FILE, CURRENT_FILE))
-    project = normalize_project(current)
-    legacy = legacy_normalized_services(current, project)
-    assert (project, legacy) == (normalize_project(old), legacy_normalized_services(old, project))
-    assert legacy
-    assert [name for name in CURRENT_BY_OLD.values() if name in repr((project, legacy))] == []
+def rejections(directory: Path, *texts: str) -> list[tuple[str, int, str]]:
+    with pytest.raises(InvalidFile) as raised:
+        load(directory, *texts)
+    return [(Path(file).name, line, text) for file, line, text in raised.value.problems]
+
+
+@pytest.mark.parametrize(("old", "current"), CURRENT_BY_OLD.items())
+def test_each_old_spelling_is_rejected_on_each_of_its_lines(tmp_path: Path, old: str, current: str) -> None:
+    problems = rejections(tmp_path, TEMPLATE.format_map(CURRENT_BY_OLD | {old: old}))
+
+    lines = [number for number, line in enumerate(TEMPLATE.split("\n"), 1) if f"{{{old}}}" in line]
+    assert [(file, line) for file, line, _ in problems] == [("0.yaml", line) for line in lines]
+    assert all(f"{old} was renamed: use " in text and text.endswith(current) for _, _, text in problems)
+
+
+@pytest.mark.parametrize(
+    ("text", "line", "current"),
+    [
+        ("services:\n  app:\n    deploy:\n      update_config: {x-then: 5m}", 4, "x-promote_after"),
+        ("services:\n  off:\n    profiles: [debug]\n    x-shoal: {one_by_one: true}", 4, "ordered_start"),
+        ("services:\n  app:\n    x-shoal:\n      web: {address: a.example.com, raw: x}", 4, "haproxy_config"),
+        ("x-base: &base\n  after: 1m\nvolumes:\n  data: {x-shoal: *base}", 2, "failover_after"),
+        ("x-base: &base\n  after: 1m\nvolumes:\n  data: {x-shoal: {<<: *base, copies: 1}}", 2, "failover_after"),
+        ("volumes:\n  data:\n    x-shoal: !override\n      before: sync", 4, "pre_copy"),
+        ("volumes:\n  data:\n    x-shoal:\n      behind: !reset null", 4, "post_copy"),
+        ("volumes:\n  data:\n    labels:\n      - 1\n      - shoal.before=sync", 5, "shoal.pre_copy"),
+        ("volumes:\n  data:\n    labels:\n      - ${LABEL:-shoal.behind=sync}", 4, "shoal.post_copy"),
+        ("services:\n  app:\n    deploy:\n      labels: {shoal.web.login: x}", 4, "shoal.web.forward_auth"),
+        ("x-shoal:\n  paths:\n    ./data:\n      after: 1m", 4, "failover_after"),
+    ],
+)
+def test_old_spelling_in_an_override_file_is_located(tmp_path: Path, text: str, line: int, current: str) -> None:
+    [(file, reported_line, message)] = rejections(tmp_path, CURRENT_FILE, text)
+    assert (file, reported_line) == ("1.yaml", line)
+    assert message.endswith(f"was renamed: use {current}")
+
+
+@pytest.mark.parametrize(
+    "text", ["include: [other.yaml]", "services: {app: {extends: {file: other.yaml, service: base}}}"]
+)
+def test_old_spelling_in_a_referenced_file_is_located(tmp_path: Path, text: str) -> None:
+    (tmp_path / "other.yaml").write_text("services:\n  base: {image: busybox, x-shoal: {one_by_one: true}}")
+    message = "services.base.x-shoal: one_by_one was renamed: use ordered_start"
+    assert rejections(tmp_path, text) == [("other.yaml", 2, message)]
+
+
+def test_old_names_are_allowed_where_shoal_does_not_read_them(tmp_path: Path) -> None:
+    settings = "environment: {users: a}, labels: {shoal.after: a}, x-notes: {then: a}"
+    route = "{address: a.example.com, headers: {also: a}}"
+    spec = app_spec(load(tmp_path, f"services: {{app: {{image: busybox, {settings}, x-shoal: {{web: {route}}}}}}}"))
+    assert spec["Web"][0]["Headers"] == {"also": "a"}
+
+
+def test_project_is_loaded_with_current_names_and_sent_with_old_ones(tmp_path: Path) -> None:
+    compose = load(tmp_path, CURRENT_FILE)
+    assert [name for name in CURRENT_BY_OLD.values() if name in repr(normalize_project(compose))] == []
+    assert compose["volumes"]["cache"]["labels"] == {"shoal.failover_after": "1m"}
 
 
 def test_current_spelling_produces_the_released_fields_and_labels(tmp_path: Path) -> None:
@@ -97,26 +147,9 @@ def test_current_spelling_produces_the_released_fields_and_labels(tmp_path: Path
     assert mount_labels(spec).items() >= {"shoal.after": "30s", "shoal.before": "sync", "shoal.behind": "true"}.items()
 
 
-@pytest.mark.parametrize(("first", "second"), [("after", "failover_after"), ("failover_after", "after")])
-@pytest.mark.parametrize("tag", ["", "!override"])
-def test_override_file_wins_in_either_spelling(tmp_path: Path, first: str, second: str, tag: str) -> None:
-    base = APP + f"volumes: {{data: {{x-shoal: {{{first}: 20s}}}}}}"
-    override = f"volumes: {{data: {{x-shoal: {tag} {{{second}: 40s}}}}}}"
-    assert mount_labels(app_spec(load(tmp_path, base, override)))["shoal.after"] == "40s"
-
-
-def test_reset_removes_the_other_spelling(tmp_path: Path) -> None:
-    compose = load(tmp_path, OLD_FILE, "volumes: {data: {x-shoal: {pre_copy: !reset null}}}")
-    assert "shoal.before" not in mount_labels(app_spec(compose))
-
-
-@pytest.mark.parametrize(("first", "second"), [("one_by_one", "ordered_start"), ("ordered_start", "one_by_one")])
-@pytest.mark.parametrize("extends", ["base", "{file: other.yaml, service: base}"])
-def test_extending_service_wins_in_either_spelling(tmp_path: Path, first: str, second: str, extends: str) -> None:
-    base = f"services:\n  base: {{image: busybox, x-shoal: {{{first}: true}}}}\n"
-    (tmp_path / "other.yaml").write_text(base)
-    compose = load(tmp_path, base + f"  app: {{extends: {extends}, x-shoal: {{{second}: false}}}}")
-    assert "OneByOne" not in app_spec(compose)
+def test_override_file_replaces_a_label_that_has_dashes(tmp_path: Path) -> None:
+    override = "services: {app: {deploy: {labels: {shoal.web.redirect-from: d.example.com}}}}"
+    assert app_spec(load(tmp_path, CURRENT_FILE, override))["Labels"]["shoal.web.also"] == "d.example.com"
 
 
 def test_anchor_shared_with_container_labels_is_not_renamed_there(tmp_path: Path) -> None:
@@ -124,14 +157,8 @@ def test_anchor_shared_with_container_labels_is_not_renamed_there(tmp_path: Path
     assert "shoal.web.forward_auth" in app_spec(load(tmp_path, text))["TaskTemplate"]["ContainerSpec"]["Labels"]
 
 
-def test_both_spellings_in_one_map_are_rejected(tmp_path: Path) -> None:
-    with pytest.raises(InvalidArgument, match=r"line 4: volumes\.data\.x-shoal: after and failover_after .* only fail"):
-        load(tmp_path, APP + "volumes:\n  data:\n    x-shoal: {after: 1m, failover_after: 1m}")
-
-
-@pytest.mark.parametrize("key", ["after", "failover_after"])
-def test_error_has_the_current_name_and_the_line_of_either_spelling(tmp_path: Path, key: str) -> None:
-    compose = load(tmp_path, APP + f"volumes:\n  data:\n    x-shoal:\n      copies: 1\n      {key}: ${{UNSET}}s")
+def test_error_has_the_current_name_and_its_line(tmp_path: Path) -> None:
+    compose = load(tmp_path, APP + "volumes:\n  data:\n    x-shoal:\n      copies: 1\n      failover_after: ${UNSET}s")
     [message] = error_messages(compose)
     assert "line 6: volumes.data.x-shoal.failover_after: invalid duration" in message
     assert "post_copy" in message
