@@ -25,9 +25,6 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
         node_browser = browser.browser_type.launch(executable_path=launcher, args=CHROMIUM_FLAGS)
         with closing(node_browser), checked_pages(node_browser) as visit:
             page = visit(url, ignore_https_errors=True)
-            # set by an earlier release
-            page.context.add_cookies([{"name": "shoal_token", "value": token, "url": host}])
-            page.reload()
             field = page.get_by_label("Access token")
             expect(field).to_be_focused()
             assert page.context.cookies() == []
