@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from common.fs.textfiles import read_text
+
 DEFAULT_ROOT = "/var/lib/shoal"
 HOST_CONFIG_FILE = Path("/etc/shoal/shoald.toml")
 _UNIT = "shoald.service"
@@ -20,7 +22,7 @@ def read_declared_root() -> Path:
     import tomllib  # imported lazily, because the client also loads the settings
 
     try:
-        settings = tomllib.loads(HOST_CONFIG_FILE.read_text(encoding="utf-8-sig"))
+        settings = tomllib.loads(read_text(HOST_CONFIG_FILE))
     except (OSError, ValueError):
         settings = {}
     return Path(str(settings.get("root", DEFAULT_ROOT)))

@@ -105,7 +105,7 @@ def _scan_mounts(flags: list[tuple[str, str]]) -> DockerfileReferences:
 
 def _split_instructions(text: str) -> Iterator[_Instruction]:
     """Yield the instructions. The lines of a heredoc are included, which can only add references."""
-    joined = _LINE_CONTINUATION.sub("", _COMMENT_OR_BLANK_LINE.sub("", text.removeprefix("\ufeff")))
+    joined = _LINE_CONTINUATION.sub("", _COMMENT_OR_BLANK_LINE.sub("", text))
     for line in joined.splitlines():
         parts = line.split(maxsplit=1)
         if parts and parts[0].upper() == "ONBUILD":

@@ -18,6 +18,7 @@ from cli.provision.plan import HostPlan, Step
 from cli.provision.progress import Report, commit_change, map_concurrently, wait_until
 from cli.provision.remote import RemoteHost, run_over_ssh
 from common.errors import InvalidArgument
+from common.fs.textfiles import read_pem
 from common.net import etcd_probe
 from common.net.store_address import ETCD_SCHEME, check_store_address, check_store_certificate_flags, etcd_urls
 from common.net.store_api import (
@@ -49,7 +50,7 @@ def parse_store_flags(store: str, prefix: str, ca: str, cert: str, key: str) -> 
     check_store_certificate_flags(ca, cert, key)
 
     try:
-        texts = [path and Path(path).read_text("ascii", "ignore") for path in (ca, cert, key)]
+        texts = [path and read_pem(path) for path in (ca, cert, key)]
     except OSError as error:
         raise InvalidArgument(f"cannot read {error.filename}: {error.strerror}") from None
     for path, text in zip((ca, cert, key), texts, strict=True):

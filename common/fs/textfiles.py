@@ -1,4 +1,4 @@
-"""Decodes all user-written text files: compose files, settings, credentials, variables, labels and patterns.
+"""Decodes all user-written text files: compose files, Dockerfiles, settings, credentials, variables, labels and patterns.
 
 Byte order marks, UTF-16 (as written by PowerShell's `>`) and Windows line endings are accepted. Legacy code pages are not
 guessed, because a wrong guess would silently change names. The error names the offending line instead.
@@ -6,18 +6,15 @@ guessed, because a wrong guess would silently change names. The error names the 
 
 from __future__ import annotations
 
-import codecs
+import json
 import os
 
 from common.limits import MAX_USER_FILE_SIZE
 
-_BYTE_ORDER_MARKS = (  # UTF-32 first: its little-endian BOM starts with that of UTF-16
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
+
+def decode_unicode(data: bytes, errors: str = "strict") -> str:
+    """Decode UTF-8, UTF-16 or UTF-32 and drop a byte order mark, for formats with their own rules for lines."""
+    return data.decode(json.detect_encoding(data), errors)
 
 
 def read_text(path: str | os.PathLike[str]) -> str:
@@ -30,18 +27,24 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
     """Decode bytes like `read_text`. Set `errors` (see bytes.decode) if the text may hold arbitrary bytes, such as file names."""
     if len(data) > MAX_USER_FILE_SIZE:
         raise ValueError(f"file exceeds the {MAX_USER_FILE_SIZE >> 20} MiB limit")
-    bom, encoding = next(
-        ((bom, name) for bom, name in _BYTE_ORDER_MARKS if data.startswith(bom)), (b"", _guess_encoding(data))
-    )
-    body = data[len(bom) :]
     try:
-        text = body.decode(encoding, errors)
+        text = _normalize_newlines(decode_unicode(data, errors))
     except UnicodeDecodeError as error:
-        raise ValueError(_decode_error_message(body, encoding, error)) from None
-    text = text.replace("\r\n", "\n").replace("\r", "\n")
-    if "\0" in text:
-        raise ValueError(f"not a text file: line {_line_number(text, text.index(chr(0)))} contains a NUL byte")
+        line = _line_number(error.object[: error.start].decode(error.encoding, "replace"))
+        raise ValueError(
+            f"line {line} is not valid {error.encoding.upper()} (byte 0x{error.object[error.start]:02x}): save the file as UTF-8"
+        ) from None
+    before, nul, _ = text.partition("\0")
+    if nul:
+        raise ValueError(f"not a text file: line {_line_number(before)} contains a NUL byte")
     return text
+
+
+def read_pem(path: str) -> str:
+    """Read a PEM file without the characters outside ASCII, which comments can have and `ssl` rejects. Raises OSError."""
+    with open(path, "rb") as file:
+        text = _normalize_newlines(decode_unicode(file.read(), "ignore"))
+    return text.encode("ascii", "ignore").decode()
 
 
 def non_comment_lines(text: str) -> list[tuple[int, str]]:
@@ -50,20 +53,9 @@ def non_comment_lines(text: str) -> list[tuple[int, str]]:
     return [(number, line) for number, line in lines if line and not line.startswith("#")]
 
 
-def _guess_encoding(data: bytes) -> str:
-    """Guess the encoding of data without a BOM. UTF-16 has a zero byte in its first character."""
-    if len(data) >= 2 and bool(data[0]) != bool(data[1]):
-        return "utf-16-le" if data[0] else "utf-16-be"
-    return "utf-8"
+def _normalize_newlines(text: str) -> str:
+    return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
-def _decode_error_message(body: bytes, encoding: str, error: UnicodeDecodeError) -> str:
-    if encoding != "utf-8":
-        return f"invalid {encoding[:6].upper()} at byte {error.start}: save the file as UTF-8"
-    line = _line_number(body[: error.start].decode(errors="replace"), None)
-    return f"line {line} is not valid UTF-8 (byte 0x{body[error.start]:02x}), possibly Windows-1252: save the file as UTF-8"
-
-
-def _line_number(text: str, end: int | None) -> int:
-    before = text[:end].replace("\r\n", "\n").replace("\r", "\n")
-    return before.count("\n") + 1
+def _line_number(preceding: str) -> int:
+    return _normalize_newlines(preceding).count("\n") + 1

@@ -95,12 +95,6 @@ def first_to_expire(bundle: str) -> Certificate:
     return min(newest_by_subject.values(), key=lambda item: item.not_after)
 
 
-def der_to_pem(der: bytes) -> str:
-    text = base64.b64encode(der).decode()
-    lines = "\n".join(text[offset : offset + 64] for offset in range(0, len(text), 64))
-    return f"-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n"
-
-
 def certificate_digest(der: bytes) -> bytes:
     """Return the SHA-256 of a certificate's DER, which join tokens use to pin the root."""
     return hashlib.sha256(der).digest()

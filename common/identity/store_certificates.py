@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument
 from common.fs.durable import fsync_directory, write_file_atomically
+from common.fs.textfiles import read_pem
 from common.net.store_api import StoreCertificates
 from common.settings import DaemonSettings
 
@@ -32,7 +33,7 @@ def load_store_certificates(settings: DaemonSettings) -> StoreCertificates:
     settings = with_store_certificates(settings)
     paths = (settings.store_ca, settings.store_cert, settings.store_key)
     try:
-        return StoreCertificates(*(path and Path(path).read_text("ascii", "ignore") for path in paths))
+        return StoreCertificates(*(path and read_pem(path) for path in paths))
     except OSError as error:
         raise InvalidArgument(f"failed to load the etcd certificates: {error}") from None
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import ssl
+
 import msgspec
 
 from common.errors import InvalidArgument
-from common.identity.certificate import certificate_digest, der_to_pem, parse_pem_bundle
+from common.identity.certificate import certificate_digest, parse_pem_bundle
 from common.ids import base36
 
 _PREFIX, _VERSION = "SWMTKN", "1"
@@ -40,7 +42,7 @@ class JoinToken(msgspec.Struct, frozen=True):
         """Return the certificate in `roots` (PEM) that this token pins. Raises InvalidArgument if there is none."""
         for der in parse_pem_bundle(roots):
             if certificate_digest(der) == self.digest:
-                return der_to_pem(der)
+                return ssl.DER_cert_to_PEM_cert(der)
         raise InvalidArgument(
             "remote CA does not match fingerprint: the join token was issued for a different root certificate. Run "
             "`shoal swarm join-token` on a manager of the cluster you want to join"

@@ -40,6 +40,4 @@ def timestamp_seconds(text: str | None) -> float:
     """Convert an API timestamp to Unix seconds. Return 0.0 if it is empty or Go's zero time."""
     if not text or text.startswith("0001-"):
         return 0.0
-    fraction = re.search(r"\.\d+", text)
-    whole = text[: fraction.start()] + text[fraction.end() :] if fraction else text
-    return datetime.fromisoformat(whole).timestamp() + (float(fraction[0]) if fraction else 0.0)
+    return datetime.fromisoformat(text).timestamp()

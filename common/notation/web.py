@@ -182,7 +182,8 @@ def _to_ascii_hostname(host: str, text: str) -> str:
 def _encode_idn(name: str) -> str:
     """Encode an internationalized name as browsers do (UTS 46, nontransitional). Raises UnicodeError.
 
-    Python's codec implements IDNA 2003, which rewrites ß, ς and the zero-width joiners and so yields a different domain.
+    Python's codec implements IDNA 2003, which rewrites ß, ς and the zero-width joiners and so yields a different domain. The
+    `idna` package rejects emoji, which stored routes can have.
     """
     labels = []
     for label in re.split("[.\u3002\uff0e\uff61]", name.replace("ẞ", "ß")):

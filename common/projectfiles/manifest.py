@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from common.fs.local_files import open_scanned_file
 from common.fs.local_git import find_work_tree
+from common.fs.textfiles import decode_unicode
 from common.projectfiles.listing import as_valid_unicode, relative_name
 
 MANIFEST_NAME = "manifest.json"
@@ -90,7 +91,7 @@ def read_ignore_files(path: str, location: str, names: Iterable[str]) -> FilesMa
     texts = {}
     for directory in _ignore_directories(root, source, names):
         with suppress(OSError), open(directory / _IGNORE_FILE, "rb", opener=open_scanned_file) as file:
-            texts[_relative_to(root, directory)] = file.read(_MAX_IGNORE_FILE_SIZE).decode("utf-8-sig", "replace")
+            texts[_relative_to(root, directory)] = decode_unicode(file.read(_MAX_IGNORE_FILE_SIZE), "replace")
     return FilesManifest(_relative_to(root, source), texts)
 
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 import ssl
 from functools import lru_cache
+
+from common.fs.textfiles import decode_unicode
 
 _PEM_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
 
@@ -33,7 +34,8 @@ def normalize_ca_bundle(data: bytes) -> bytes:
 
 
 def _to_utf8(data: bytes) -> bytes:
-    """Convert the encodings that Windows tools write: UTF-16, and UTF-8 with a byte order mark."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", errors="replace").encode()
-    return data.removeprefix(codecs.BOM_UTF8)
+    """Never raises, because the secret is already in use. Bytes that are not UTF-8 are kept: a client sends them as they are."""
+    try:
+        return decode_unicode(data, "surrogateescape").encode(errors="surrogateescape")
+    except UnicodeDecodeError:  # the handler cannot represent damaged UTF-16
+        return decode_unicode(data, "replace").encode()

@@ -40,6 +40,7 @@ from common.compose.values import (
 )
 from common.composefile.contents import read_secret_or_config
 from common.composefile.load import MergedComposeFiles
+from common.fs.textfiles import decode_text
 
 _QUERY_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "target": ("target", as_str),
@@ -88,11 +89,13 @@ class ServiceImageBuild(NamedTuple):
         return may_download(self._read_dockerfile(), json.loads(self.query["buildargs"]))
 
     def _read_dockerfile(self) -> str:
-        text = self.sources.inline_dockerfile or b""
-        if not text and is_local_build_context(self.sources.location):
+        data = self.sources.inline_dockerfile or b""
+        if not data and is_local_build_context(self.sources.location):
             with suppress(CliError):
-                text = BuildContextDirectory(self.sources.location, self.sources.dockerfile).read_dockerfile()
-        return text.decode(errors="replace")
+                data = BuildContextDirectory(self.sources.location, self.sources.dockerfile).read_dockerfile()
+        with suppress(ValueError):
+            return decode_text(data, "replace")  # as the builder does
+        return ""
 
     def with_context_images(self, images: Mapping[str, str]) -> ServiceImageBuild:
         """Return a copy with each "service:NAME" context replaced by that service's image from `images`."""

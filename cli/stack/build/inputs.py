@@ -67,7 +67,7 @@ class BuildInputs:
         if key not in self._trees:
             directory = BuildContextDirectory(sources.location, sources.dockerfile, sources.inline_dockerfile)
             references = build.scan_dockerfile()
-            is_understood = bool(references.images)  # it is not in UTF-16, for example
+            is_understood = bool(references.images)
             paths = references.paths if is_understood and scope is ContextScope.USED else [WHOLE_CONTEXT]
             self._trees[key] = scan_contexts(directory, sources.contexts, paths)
         return self._trees[key]

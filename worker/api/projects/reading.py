@@ -43,7 +43,10 @@ from worker.runtime.child_job import accept_job
 from worker.runtime.syscalls import die_with_parent
 
 _UNPRIVILEGED_ID = 65534
-_PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
+_PRELOADED_ENCODINGS = (
+    *("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "utf-32-le", "utf-32-be"),
+    *("idna", "punycode"),
+)
 
 
 def read_compose_project(

@@ -16,6 +16,7 @@ from common.aio.supervise import describe_failure, run_with_restarts
 from common.errors import NotFound, ShoalError
 from common.model.duty import Duty
 from common.model.shared import HealthConfig
+from common.notation.units import duration_text
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.record import ContainerHealth, ContainerState, HealthProbeResult
@@ -176,7 +177,8 @@ async def _exec_probe(deps: ContainerDeps, container: Container, spec: ExecSpec,
         code = -1
         with defer_cancellation("a probe that timed out does not exit"):  # further probes would pile up behind it
             exit_code = await handle.wait()
-        output[:0] = f"Health check exceeded timeout ({_format_duration(timeout)}){': ' if output else ''}".encode()
+        duration = duration_text(round(timeout * 10**9))
+        output[:0] = f"Health check exceeded timeout ({duration}){': ' if output else ''}".encode()
     finally:
         exited.cancel()
         handle.streams.close()
@@ -198,14 +200,6 @@ async def _wait_for_probe(handle: ExecProcess, exited: asyncio.Task[int], timeou
         if not handle.is_frozen():
             remaining -= interval
     raise TimeoutError
-
-
-def _format_duration(seconds: float) -> str:
-    """Format a duration in Go's style: 50ms, 1.5s, 2m0s."""
-    if seconds < 1:
-        return f"{seconds * 1000:g}ms"
-    minutes, rest = divmod(seconds, 60)
-    return f"{minutes:.0f}m{rest:g}s" if minutes else f"{rest:g}s"
 
 
 async def _collect_until_exit(handle: ExecProcess, output: bytearray) -> int:

@@ -8,6 +8,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
+from common.text.sizes import format_size
+
 ProgressMessage = dict[str, Any]
 _UPDATE_INTERVAL = 0.1  # minimum seconds between byte counts for one layer
 
@@ -98,15 +100,7 @@ def progress_message(status: str, id: str, current: int, total: int) -> Progress
 def _format_bar(current: int, total: int) -> str:
     """Format a progress bar such as "[=====>     ]  1.2MB/5MB"."""
     if total <= 0:
-        return _format_size(current)
+        return format_size(current)
     filled = min(50, 50 * current // total)
     arrow = "=" * filled + (">" if filled < 50 else "")
-    return f"[{arrow:<50}]  {_format_size(current)}/{_format_size(total)}"
-
-
-def _format_size(count: float) -> str:
-    for unit in ("B", "kB", "MB", "GB", "TB"):
-        if count < 1000 or unit == "TB":
-            break
-        count /= 1000
-    return f"{count:.4g}{unit}"
+    return f"[{arrow:<50}]  {format_size(current)}/{format_size(total)}"

@@ -1,6 +1,7 @@
 """Tests the node identity file, the encryption of its keys, and certificate parsing."""
 
 import base64
+import ssl
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, Unauthorized, Unavailable
 from common.identity import NodeIdentityFile, NodeSecretKeys
 from common.identity.autolock import decrypt_node_keys, encrypt_node_keys, make_unlock_key
-from common.identity.certificate import Certificate, der_to_pem, format_x509_name, parse_pem_bundle
+from common.identity.certificate import Certificate, format_x509_name, parse_pem_bundle
 from common.identity.trust import tls_info
 from tests.harness.identities import RootIssuer
 
@@ -91,7 +92,6 @@ def test_certificate_fields_are_parsed() -> None:
         reference.not_valid_after_utc.timestamp(),
     )
     assert parse_pem_bundle(root.pem + identity.certificate)[1] == parsed.der
-    assert der_to_pem(parsed.der) == identity.certificate
 
 
 def test_expiry_after_2049_is_parsed() -> None:
@@ -111,7 +111,7 @@ def test_renewal_is_due_at_half_of_lifetime_with_jitter() -> None:
 
 @pytest.mark.parametrize(
     "text",
-    ["", "x", der_to_pem(b""), der_to_pem(b"\x30\x03\x30\x01\x00"), der_to_pem(b"\x30\x82"), der_to_pem(bytes(9))],
+    ["", "x", *map(ssl.DER_cert_to_PEM_cert, (b"", b"\x30\x03\x30\x01\x00", b"\x30\x82", bytes(9)))],
 )
 def test_invalid_certificate_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid certificate"):

@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import InvalidArgument
+from common.fs.textfiles import decode_text
 from worker.builder.dockerfile.lines import Heredoc, split_dockerfile_lines, split_words
 
 
@@ -59,7 +60,7 @@ def test_heredocs_are_recognized_only_in_run_copy_and_add() -> None:
 
 
 def test_crlf_and_byte_order_mark_are_accepted() -> None:
-    assert line_texts("\ufeffFROM a\r\nRUN b \\\r\n c\r\n") == ["FROM a", "RUN b  c"]
+    assert line_texts(decode_text("\ufeffFROM a\r\nRUN b \\\r\n c\r\n".encode())) == ["FROM a", "RUN b  c"]
 
 
 def test_words_keep_quotes_and_escapes() -> None:

@@ -28,3 +28,11 @@ def test_ca_bundle_keeps_each_certificate_once_and_no_key() -> None:
     bundle = normalize_ca_bundle((with_key * 2).replace(b"\n", b"\r\n"))
     assert (bundle.count(b"BEGIN"), bundle in with_key) == (1, True)
     assert normalize_ca_bundle(b"") == normalize_ca_bundle(bundle.replace(b"MII", b"AAA")) == b""
+
+
+@pytest.mark.parametrize(
+    ("data", "entry"),
+    [(b"\xe4nn:{SHA}x\n", b"\xe4nn:{SHA}x"), ("ann:{SHA}x\n".encode("utf-16") + b"\n", b"ann:{SHA}x")],
+)
+def test_htpasswd_with_invalid_unicode_keeps_its_users(data: bytes, entry: bytes) -> None:
+    assert parse_htpasswd(data) == [entry]
