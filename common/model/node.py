@@ -288,7 +288,7 @@ class Node(Object, frozen=True, kw_only=True):
     - `certified_until`: the expiry of its newest certificate, or EPOCH if it was not recorded (manager/api/cluster/ca.py).
     - `instance`: identifies the daemon process of the last session. A change may mean that another machine has the same identity.
     - `respecified_at`: the object version on which the last user change to `spec` was based.
-    - `failed_checks`: the result of the last poll for notifications, if its description has none.
+    - `failed_checks`: unused. Earlier releases stored the result of polling the node here.
     - `overdue_leader_duties`: written by its manager as the leader, and outdated once it no longer leads.
     """
 

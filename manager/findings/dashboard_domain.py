@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from common.errors import Unavailable
 from common.model import Node, Secret
 from common.model.dashboard_domain import DashboardDomain
-from common.model.feature_gates import DASHBOARD_DOMAIN
 from common.model.web import TLS_PASSTHROUGH
 from common.protocol.checkup import ERROR, UNKNOWN, WARNING
 from common.web.service_routes import covers_hostname, explicit_web_routes
@@ -15,7 +14,6 @@ from manager.dispatcher.proxy_config import certificate_secret_ids, services_wit
 from manager.findings.finding import Finding, Kind
 from manager.findings.route_problems import describe_certificate_problem
 from manager.findings.web_details import list_certified_names
-from manager.state.lookup import node_name
 from manager.state.vault import Vault
 from manager.state.web.dashboard_domain import find_dashboard_certificate, get_dashboard_domain
 from manager.state.web.web_certificates import list_route_certificates
@@ -57,18 +55,8 @@ def _make_finding(domain: DashboardDomain, level: str, text: str, remedy: str) -
 
 
 def downgrade_findings(view: StoreView, node: Node) -> Iterator[Finding]:
-    """Report a node that was downgraded in place, which no check can refuse."""
-    description = node.description
-    if DASHBOARD_DOMAIN in description.features or not description.engine.engine_version:
-        return
-    if get_dashboard_domain(view) is None:
-        return
-
-    text = f"node {node_name(node)} runs an older release that does not protect the dashboard's domain"
-    remedy = "run `shoal cluster upgrade`"
-    if node.spec.role == "manager":
-        remedy += ", then `shoal cluster dashboard replace-key`, because it may have dropped its copy of the domain"
-    yield Finding(Kind.OUTDATED_MANAGER, ERROR, node_name(node), text, remedy)
+    """Report nothing, because every supported release protects the domain."""
+    return iter(())
 
 
 def list_impersonation_risks(view: StoreView, vault: Vault, hostname: str) -> Iterator[str]:

@@ -21,7 +21,7 @@ from manager.findings.dashboard_domain import dashboard_domain_findings
 from manager.findings.disks import full_disk_findings
 from manager.findings.expiry import UnsealSecret
 from manager.findings.finding import Finding, SubjectType
-from manager.findings.nodes import ingress_findings, list_failed_checks, node_findings, probe_findings
+from manager.findings.nodes import ingress_findings, node_findings, probe_findings
 from manager.findings.overdue import service_overdue_findings
 from manager.findings.separate_alerts import with_separate_alert
 from manager.findings.services import service_findings
@@ -87,7 +87,7 @@ class Finder:
         subjects = list_production_subjects(self._view)
         findings = [finding for subject in subjects for finding in self.check_subject(subject)]
         for node in self._view.all(Node):
-            findings += probe_findings(node, list_failed_checks(self._view, node))
+            findings += probe_findings(node, node.description.failed_checks or ())
         return order_findings([*findings, *self.check_cluster()])
 
     def check_applications(self, subjects: Sequence[Subject]) -> list[Finding]:

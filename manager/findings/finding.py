@@ -91,7 +91,6 @@ class Kind(Enum):
     FIREWALL = KindSpec(SubjectType.NODE, "firewall", "firewall", NODES, "firewall")
     PORT_CONFLICT = KindSpec(SubjectType.NODE, "ports", "ports", NODES, "ports")
     ADDRESSES = KindSpec(SubjectType.NODE, "addresses", "addresses", NODES, "addresses")
-    OUTDATED_MANAGER = KindSpec(SubjectType.NODE, "versions", "versions", NODES, "release")
     OVERDUE_DUTY = KindSpec(SubjectType.NODE, "duties", "duties", NODES, "overdue")
     PROBED_DISK = KindSpec(SubjectType.NODE, "disk", "disk", DISK, category=Category.PROBE)
     PROBED_BACKUPS = KindSpec(SubjectType.NODE, "backups", "backups", BACKUPS, category=Category.PROBE)

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator
 from common.host.firewall.config import SETUP_COMMAND
 from common.model import (
     Node,
-    Receiver,
 )
 from common.model.node import NodeCheckFailure
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, select_failed_checks
@@ -81,13 +80,6 @@ def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:
 def select_probed_failures(report: Iterable[DoctorFinding]) -> list[NodeCheckFailure]:
     """Return the results of the node's own checks that have a kind. Only `doctor` shows the others."""
     return [failure for failure in select_failed_checks(report) if failure.topic in _PROBE_KINDS]
-
-
-def list_failed_checks(view: StoreView, node: Node) -> list[NodeCheckFailure]:
-    """Return what the node reports. A node of an earlier release is polled instead, but only while a receiver exists."""
-    if node.description.failed_checks is not None:
-        return node.description.failed_checks
-    return node.failed_checks if view.count(Receiver) else []
 
 
 def probe_findings(node: Node, failures: Iterable[NodeCheckFailure]) -> Iterator[Finding]:

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, Node, Service, SlotPin, Volume, VolumePlacement
-from common.model.feature_gates import FORMER_SERVICES
 from common.model.slot_pin import AnonymousVolume
 from common.specs.anonymous_volumes import parse_requested_slots
 from common.volume_retention import VolumeScope
@@ -160,16 +159,12 @@ def test_down_keeps_the_volume_that_a_slot_left_on_another_node() -> None:
     assert "shop_db:/data" in note
 
 
-@pytest.mark.parametrize(("features", "advice"), [([FORMER_SERVICES], "roll it back"), ([], "older release")])
-def test_notes_promise_only_what_the_node_supports(features: list[str], advice: str) -> None:
+def test_note_advises_a_rollback() -> None:
     shop = Shop()
-    node = shop.node("node0")
-    shop.commit(PutObject(replace(node, description=replace(node.description, features=features))))
-    kept = [*describe_kept_anonymous_volumes(shop.view, "shop", None, VolumeScope(services=["shop_db"]))]
-    assert bool(kept) == (not features)
+    assert not [*describe_kept_anonymous_volumes(shop.view, "shop", None, VolumeScope(services=["shop_db"]))]
 
     (note,) = shop.deploy(None)
-    assert advice in note
+    assert "roll it back" in note
 
 
 def test_repinned_slot_does_not_return_to_the_data_that_it_left() -> None:
