@@ -11,8 +11,7 @@ executed or found, 130 for Ctrl-C, and otherwise 1. Incorrect usage raises click
 
 from __future__ import annotations
 
-from common.older_messages import infer_error_code
-from common.reasons import ErrorCode
+from common.reasons import ErrorCode, infer_error_code
 
 EXIT_DAEMON = 125
 EXIT_NOT_EXECUTABLE = 126

@@ -94,7 +94,7 @@ COLUMNS: ColumnsOf[PreviewJson] = {
     "Group": ("GROUP", lambda preview: preview["Group"]),
     "URL": ("URL", lambda preview: next(iter(preview["URLs"]), "")),
     "Commit": ("COMMIT", lambda preview: format_commit(preview["Commit"])),
-    "State": ("STATE", lambda preview: preview.get("State", "")),
+    "State": ("STATE", lambda preview: preview["State"]),
     "Services": ("SERVICES", lambda preview: str(preview["Services"])),
     "DeployedAt": ("DEPLOYED", lambda preview: format_timestamp_age(preview["DeployedAt"])),
     "ExpiresAt": ("EXPIRES", _format_expiry),

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 WEB_PATH = "/shoal/v1/cluster/web"
 MAX_PORT_DIGITS = 5
 COLUMNS: ColumnsOf[RouteJson] = {
-    "Address": ("ADDRESS", lambda a: a.get("Shown") or a["URL"]),
+    "Address": ("ADDRESS", lambda a: a["Shown"]),
     "Service": ("SERVICE", lambda a: a["Service"]),
     "Port": ("PORT", lambda a: str(a["Port"] or "")),
     "Certificate": ("CERTIFICATE", lambda a: f"until {a['Until'][:10]}" if a["Until"] else ""),
@@ -46,9 +46,9 @@ def route_labels_setting(labels: str | None) -> dict[str, str]:
 
 
 def _format_route_status(route: RouteJson) -> str:
-    if remarks := route["Troubles"] or route.get("Notices"):
+    if remarks := route["Troubles"] or route["Notices"]:
         return "; ".join(map(escape_control_chars, remarks))
-    return "maintenance (503)" if route.get("Settings", {}).get("Maintenance") else "ok"
+    return "maintenance (503)" if route["Settings"].get("Maintenance") else "ok"
 
 
 @click.command(cls=ShoalCommand, examples=["shoal web ls", "shoal web ls -q"])

@@ -175,7 +175,7 @@ def _has_overridden_stored_files(node: DeployTargetNode, stack: str, path: str) 
     if {os.path.join(directory, name) for name in _list_deployed_files(deployed)} != {path}:
         return False
     variables: list[VariableJson] = node.client.get(stack_api_path(stack, "variables"))
-    return not any(variable.get("Unapplied") for variable in variables if variable["Name"] == "COMPOSE_FILE")
+    return not any(variable["Unapplied"] for variable in variables if variable["Name"] == "COMPOSE_FILE")
 
 
 def _enter_project(job: CheckoutJob) -> ComposeProjectOptions:

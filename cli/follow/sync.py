@@ -27,7 +27,7 @@ def builds_api_path(stack: str) -> str:
 
 def describe_build_outcome(build: BuildJson) -> str:
     """Return the status of the build's revision, if it has one. Scripts know a success as "deployed"."""
-    outcome: str = build.get("Outcome", build["Status"]) or "unknown"
+    outcome = build["Outcome"] or "unknown"
     return "deployed" if outcome == "succeeded" else outcome
 
 

@@ -9,7 +9,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.service.progress import current_tasks
 from common.compose.names import STACK_LABEL
-from common.older_messages import infer_reason
+from common.stored_messages import infer_reason
 
 Service = dict[str, Any]
 # in ServiceHealth's field order

@@ -111,9 +111,9 @@ class StatusReport:
     def _maintenance_section(self) -> list[str]:
         lines = []
         for service in self._status["Services"]:
-            if service.get("Maintenance"):
+            if service["Maintenance"]:
                 lines.append(f"Maintenance: until `shoal service maintenance off {service['Name']}`")
-            addresses = service.get("MaintenanceRoutes", ())
+            addresses = service["MaintenanceRoutes"]
             lines += [f"Maintenance: {address} has the route option `maintenance`" for address in addresses]
         rows = [[escape_control_chars(line)] for line in lines]
         return _fit_rows(rows, self._limit(_MAX_MAINTENANCE_LINES), "sites in maintenance")
@@ -122,8 +122,8 @@ class StatusReport:
         previews = self._status.get("Previews")
         if not previews or not previews["Count"]:
             return []
-        failures = [problem for problem in previews["Problems"] if not problem.get("InProgress")]
-        failing = {stack for problem in failures if (stack := problem.get("Stack"))}
+        failures = [problem for problem in previews["Problems"] if not problem["InProgress"]]
+        failing = {stack for problem in failures if (stack := problem["Stack"])}
         if not failing:
             return [f"Previews: {previews['Count']} (see `shoal preview ls`)"]
         return [f"Previews: {previews['Count']}, {len(failing)} with problems (see `shoal status -p {min(failing)}`)"]
@@ -169,7 +169,7 @@ class StatusReport:
 
     def _restart_section(self, height: int) -> list[str]:
         """List the latest restarts first. Even without any height, one line reports that there are some."""
-        restarted = [(each, restarts) for each in self._status["Services"] if (restarts := each.get("Restarts"))]
+        restarted = [(each, restarts) for each in self._status["Services"] if (restarts := each["Restarts"])]
         if not restarted:
             return []
         restarted.sort(key=lambda pair: pair[1]["LastAt"], reverse=True)
@@ -199,7 +199,7 @@ class StatusReport:
 
     def _interruption_section(self, height: int) -> list[str]:
         """List the stops that no command caused, latest first, with one row per node and reason. They use only spare lines."""
-        stopped = [(each, last) for each in self._status["Services"] if (last := each.get("LastInterruption"))]
+        stopped = [(each, last) for each in self._status["Services"] if (last := each["LastInterruption"])]
         stopped.sort(key=lambda pair: pair[1]["At"], reverse=True)
         groups: dict[tuple[str, str], tuple[InterruptionJson, list[str]]] = {}
         for service, last in stopped:
@@ -238,7 +238,7 @@ class StatusReport:
 
     def _failover_section(self, height: int) -> list[str]:
         """Show the fixes in full, because users copy them. If they do not fit, only name the services."""
-        blocked = self._status.get("CannotFailOver", ())
+        blocked = self._status["CannotFailOver"]
         lines = []
         for each in blocked:
             text = f"{self._short_name(each['Service'])} cannot fail over: {each['Reason']}. {each['Remedy']}"
@@ -252,7 +252,7 @@ class StatusReport:
         return textwrap.wrap(summary, WIDTH, max_lines=_MAX_TEXT_LINES, placeholder=" …", break_on_hyphens=False)
 
     def _problem_section(self, height: int) -> list[str]:
-        problems = (*self._status["Problems"], *self._status.get("Notices", ()))
+        problems = (*self._status["Problems"], *self._status["Notices"])
         rows = [self._problem_lines(problem) for problem in problems]
         return ["", *_fit_rows(rows, height - 1, "problems")] if rows else []
 
@@ -307,9 +307,9 @@ def _format_lag(seconds: float | None) -> str:
 
 def _describe_serving(deploy: DeployStatusJson) -> list[str]:
     """Name what serves. A stack without running services has only the last deploy's commit."""
-    serving = deploy.get("Serving")
+    serving = deploy["Serving"]
     if not serving:
-        source = describe_source(deploy.get("Source"))
+        source = describe_source(deploy["Source"])
         return [f"Commit: {source}"] if source else []
 
     lines = []

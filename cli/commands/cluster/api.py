@@ -57,7 +57,7 @@ def disable(session: CliSession) -> None:
     """Managers stop accepting connections, unless their own settings have a tcp:// host. Users are kept."""
     announce_remote_target(session, "API")
     address: AddressJson = session.client.get("/shoal/v1/address")
-    is_configured = address.get("IsConfigured", bool(address["Host"]))
+    is_configured = address["IsConfigured"]
     if session.endpoint.tls and not is_configured:
         raise CliError("disabling the TCP API over TCP would lock you out: connect with -H ssh://USER@HOST")
     _set_port(session.client, None)

@@ -52,14 +52,14 @@ if TYPE_CHECKING:
 
 def _variable_columns(values: Mapping[str, str]) -> ColumnsOf[VariableJson]:
     def format_value(variable: VariableJson) -> str:
-        return values.get(plain_key(variable_key(variable.get("File", ""), variable["Name"])), MASK)
+        return values.get(plain_key(variable_key(variable["File"], variable["Name"])), MASK)
 
     return {
         "Name": ("NAME", lambda variable: variable["Name"]),
         "Value": ("VALUE", format_value),
         "At": ("CHANGED", lambda variable: format_timestamp_age(variable["At"])),
         "By": ("BY", lambda variable: variable["By"]),
-        "File": ("FILE", lambda variable: variable.get("File", "")),
+        "File": ("FILE", lambda variable: variable["File"]),
     }
 
 
@@ -93,7 +93,7 @@ def ls(session: CliSession, stack: str | None, form: str, quiet: bool, show_valu
         trunc=False,
         raw=lambda variable: {"At": variable["At"]},
     )
-    unapplied = [variable["Name"] for variable in variables if variable.get("Unapplied")]
+    unapplied = [variable["Name"] for variable in variables if variable["Unapplied"]]
     if unapplied and not (form or quiet):
         echo(f"Not applied yet: {', '.join(unapplied)}", err=True)
 
@@ -233,12 +233,12 @@ def _report_effect(session: CliSession, stack: str, keys: set[str]) -> None:
     unused = unused._replace(keys=[key for key in unused.keys if plain_key(key) in keys])
     for note in unused.describe():
         echo(f"WARNING: {note}", err=True)
-    if stored.get("IsPreviewGroup"):
+    if stored["IsPreviewGroup"]:
         echo(
             f"Each preview gets the change with its next deploy, or with `shoal env apply -p {stack}-NUMBER`.", err=True
         )
     elif len(unused.keys) < len(keys):
-        echo(_describe_effect(session, stack, is_preview=bool(stored.get("PreviewGroup"))), err=True)
+        echo(_describe_effect(session, stack, is_preview=bool(stored["PreviewGroup"])), err=True)
 
 
 def _describe_effect(session: CliSession, stack: str, *, is_preview: bool) -> str:

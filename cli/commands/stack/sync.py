@@ -36,7 +36,7 @@ def sync(session: CliSession, approve: bool, detach: bool, force: bool, yes: boo
     build = request_poll(client, name, force=force, approve=approve, yes=yes)
     if build is None:
         echo(f"Stack {name} has no new commit")
-    elif build["Status"] == "deployed" and build.get("Outcome") == "failed" and not detach:
+    elif build["Status"] == "deployed" and build["Outcome"] == "failed" and not detach:
         raise CliError(
             f"commit {describe_source(build['Source'])} failed as revision {build['Revision']}: {build['Error']}\n"
             f"Push a fix or correct a variable, then sync again. To retry it unchanged, run `shoal stack sync --force {name}`."

@@ -23,7 +23,7 @@ def restore_in_place(client: DaemonClient, request: dict[str, Any], *, quiet: bo
     begun: RestoreStartedJson = client.post(RESTORE_IN_PLACE_PATH, request)
 
     if not is_confirmed:
-        for warning in begun.get("Warnings", ()):
+        for warning in begun["Warnings"]:
             print_warning(warning)
     if not quiet:
         echo(f"Restoring volume {volume} from the backup taken at {begun['Time'][:19].replace('T', ' ')} UTC")

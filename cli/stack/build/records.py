@@ -101,7 +101,7 @@ class BuildRecords:
         own = [build["Digest"] for build in builds if self._is_own(name, build, latest, skips_other_commits)]
         released = [read_deployed_image(revision, name).digest for revision in self._revisions]
         foreign = {build["Digest"] for build in builds} - {*own, *released}
-        deployed = response.get("DeployedBuilds", [])
+        deployed = response["DeployedBuilds"]
         matches = ((image, build["Digest"]) for build in deployed if self._has_same_files(name, build))
         return ServiceBuilds(
             own=(image, own[0]) if own else None,
@@ -127,7 +127,7 @@ class BuildRecords:
     def is_built_from_other_files(self, name: str, digest: str) -> bool:
         """Return whether the image's build is on record, and no record matches this checkout."""
         response = self._fetch(target_image_name(self._node, self._project, name)) if self._node.registry else None
-        builds = [*response["Builds"], *response.get("DeployedBuilds", [])] if response else []
+        builds = [*response["Builds"], *response["DeployedBuilds"]] if response else []
         matches = [self._has_same_files(name, build) for build in builds if build["Digest"] == digest]
 
         deployed = (read_deployed_image(revision, name) for revision in self._revisions)
@@ -172,8 +172,8 @@ class BuildRecords:
         is_current = built_at > released_at if released_at else build["Digest"] == latest
 
         if is_current and not self._checkout_ids.isdisjoint(build["Checkout"].split()):
-            is_of_other_commit = skips_other_commits and build.get("Commit", "") not in ("", self._inputs.commit)
-            if not (is_of_other_commit or build.get("IsOfOtherStack")) or self.is_image_named(name):
+            is_of_other_commit = skips_other_commits and build["Commit"] not in ("", self._inputs.commit)
+            if not (is_of_other_commit or build["IsOfOtherStack"]) or self.is_image_named(name):
                 return True
             if self._has_same_files(name, build):
                 return True
@@ -185,7 +185,7 @@ class BuildRecords:
             return False  # this stack has built it too, possibly before deploys were recorded
         records = [build for build in builds if build["Digest"] == digest]
         return bool(records) and all(
-            build.get("IsOfOtherStack") and not self._has_same_files(name, build) for build in records
+            build["IsOfOtherStack"] and not self._has_same_files(name, build) for build in records
         )
 
     def _has_same_inputs(self, name: str, build: ImageBuildJson) -> bool:
@@ -193,7 +193,7 @@ class BuildRecords:
 
     def _has_same_files(self, name: str, build: ImageBuildJson) -> bool:
         """Unlike the inputs, the files are still the same after a commit, and in another clone."""
-        if files := build.get("Files"):
+        if files := build["Files"]:
             return self._inputs.matches_files(name, files)
         return self._has_same_inputs(name, build)
 

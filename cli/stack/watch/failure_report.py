@@ -138,7 +138,7 @@ def _fetch_history(client: DaemonClient, stack: str) -> StackDetailJson | None:
 
 
 def _is_followed_commit(stack: StackDetailJson) -> bool:
-    current = [entry for entry in stack.get("History", ()) if entry["Number"] == stack["Revision"]]
+    current = [entry for entry in stack["History"] if entry["Number"] == stack["Revision"]]
     return "Follow" in stack and any(entry["Build"] for entry in current)
 
 

@@ -65,9 +65,9 @@ def _fetch_verdict(client: DaemonClient, **query: object) -> StatusJson | None:
 def _wait_for_request_verdict(client: DaemonClient, query: dict[str, object]) -> StatusJson:
     deadline = client.clock.monotonic() + REQUEST_CHECK_TIMEOUT
     status = _fetch_status(client, **query)
-    if status.get("CheckingRequests"):
+    if status["CheckingRequests"]:
         echo(f"Requests have been failing; waiting up to {REQUEST_CHECK_TIMEOUT:.0f}s for them to recover", err=True)
-    while status.get("CheckingRequests") and client.clock.monotonic() < deadline:
+    while status["CheckingRequests"] and client.clock.monotonic() < deadline:
         client.clock.sleep(REQUEST_POLL_INTERVAL)
         status = _fetch_status(client, **query)
     return status
@@ -75,9 +75,9 @@ def _wait_for_request_verdict(client: DaemonClient, query: dict[str, object]) ->
 
 def _format_warnings(status: StatusJson, names: Collection[str]) -> list[str]:
     warnings = []
-    for problem in (*status["Problems"], *status.get("Notices", ())):
+    for problem in (*status["Problems"], *status["Notices"]):
         is_unreachable = problem["Subject"] in names and problem["Check"] in _REACHABILITY_CHECKS
-        is_node_proxy = problem["Check"] == "proxy" and problem.get("SubjectType") == "node"
+        is_node_proxy = problem["Check"] == "proxy" and problem["SubjectType"] == "node"
         if is_unreachable or is_node_proxy or problem["Check"] in ("firewall", "requests", "files"):
             remedy = f"; {problem['Remedy']}" if problem["Remedy"] else ""
             warnings.append(escape_control_chars(f"WARNING: {problem['Text']}{remedy}"))

@@ -8,6 +8,10 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from common.compose.variables import DOTENV
+from common.composefile.env_files import read_env_files
+from common.composefile.env_import.target import ImportTarget
+from common.composefile.load import MergedComposeFiles
 from common.model import Service, Task
 from manager.state.tasks.specs import task_spec
 from tests.simulation.sequences.project import Container
@@ -26,8 +30,27 @@ def decline(question: str) -> str:
 @contextmanager
 def older_manager() -> Iterator[None]:
     """Have the client store variables and record templates in the formats of 0.3.0."""
-    with patch("manager.stacks.deploys.deployed_variables.find_outdated_manager", return_value="old"):
+    with (
+        patch("cli.commands.stack.env.find_import_target", return_value=ImportTarget()),
+        patch("common.composefile.env_files.find_inherited_names", lambda _, compose: compose.variables.stored.values),
+        patch("common.composefile.templates._add_env_files", _add_unnamed_env_files),
+    ):
         yield
+
+
+def _add_unnamed_env_files(template: dict[str, Any], service: str, compose: MergedComposeFiles) -> None:
+    """Record a service's env files as 0.3.0 did. None stands for all stored variables."""
+    contents: list[dict[str, str] | None] = []
+    for file, values in read_env_files(service, compose):
+        contents.append(values)
+        if file.name == DOTENV or not file.is_read:
+            contents.append(None)
+
+    if contents:
+        template["Settings"]["environment"] = compose.uninterpolated.sections["services"][service].get("environment")
+    if None in contents:
+        template["EnvFiles"] = contents
+        template["Stored"] = {**compose.variables.stored.values}
 
 
 class AnyProjectWorld(World):

@@ -6,7 +6,7 @@ import pytest
 
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.registry import Check, DeployMode
-from tests.simulation.variables.checkout import STACK_PATH, Checkout
+from tests.simulation.variables.checkout import Checkout
 
 pytestmark = pytest.mark.long
 
@@ -79,10 +79,3 @@ def test_confirmation_outlasts_a_failed_attempt(laptop: Checkout, is_requested: 
         for _ in range(12):  # each call advances the builds once
             laptop.cluster.wait(10)
     assert deployed_release(laptop) == 2
-
-
-def test_older_manager_does_not_ignore_the_flag_silently(laptop: Checkout) -> None:
-    laptop.shoal("stack sync shop", 1)
-    with patch("manager.api.stacks.stack_builds.http.query_bool", return_value=False):
-        assert "does not support `stack sync --yes`" in laptop.shoal("stack sync --yes shop", 1)
-    assert laptop.cluster.get(STACK_PATH)["Revision"] == 1

@@ -5,7 +5,6 @@ import pytest
 from cli.commands.compose import push
 from cli.stack.deployed.node import DeployTargetNode
 from common.one_off import ONE_OFF_LABEL
-from manager.api.images import image_builds
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 
@@ -114,12 +113,6 @@ def test_local_node_behaves_like_compose(laptop: Checkout, clone: Checkout, monk
     laptop.write({"compose.yaml": COMPOSE.replace("db:1", "db:2")})
     assert run(laptop) == (2, 2)
     assert deployed(laptop, "db") == 2
-
-
-def test_build_and_run_work_with_an_older_manager(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(image_builds, "BUILD_RECORDS", "a feature that the managers lack")
-    build(laptop, 2)
-    assert run(laptop) == (2, 2)
 
 
 def commit(checkout: Checkout, release: int) -> None:

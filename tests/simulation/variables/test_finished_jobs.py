@@ -203,13 +203,6 @@ def test_stack_without_recorded_profiles_names_the_remedy(shop: Checkout) -> Non
     assert list_started(shop, "compose -p shop restart") == {"migrate", "warm"}
 
 
-def test_client_skips_finished_jobs_for_an_older_manager(shop: Checkout) -> None:
-    run(shop, "up -d restore")
-    with patch("cli.stack.service_selection.fetch_skipped_jobs", return_value=None):
-        assert "not running restore again" in run(shop, "compose restart")
-        assert list_started(shop, "compose -p shop restart") == {"migrate", "warm"}
-
-
 def test_start_on_a_development_node_skips_an_optional_finished_dependency(laptop: Checkout) -> None:
     web = "{image: app, restart: always, depends_on: {restore: {condition: service_started, required: false}}}"
     laptop.write({"compose.yaml": f"services: {{web: {web}, restore: {{image: migrate, profiles: [tools]}}}}"})

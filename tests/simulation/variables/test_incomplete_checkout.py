@@ -6,7 +6,6 @@ from unittest.mock import patch
 import pytest
 
 from cli.stack.deployed.node import DeployTargetNode
-from common.model.feature_gates import VARIABLE_REFERENCES
 from tests.simulation.variables.checkout import STACK_PATH, Checkout, decline
 
 pytestmark = pytest.mark.long
@@ -16,19 +15,13 @@ BOTH_FILES = "-f compose.yaml -f production.yaml"
 ROUTE = "services: {api: {x-shoal: {web: 'shop.example.com:80'}}}"
 
 
-def find_manager_without_sources(view: object, feature: str) -> str:
-    return "old" if feature == VARIABLE_REFERENCES else ""
-
-
 @pytest.fixture(autouse=True, params=["current", "0.4.0", "0.2.0"])
-def origin_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+def origin_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
     if request.param != "current":
         monkeypatch.setattr("cli.stack.commit.request.with_sources", lambda _project, _sections, templates: templates)
     if request.param == "0.2.0":
         monkeypatch.setattr("cli.stack.commit.request.describe_origin", lambda project: project.files.as_origin())
-        monkeypatch.setattr(
-            "manager.stacks.deploys.deployed_variables.find_outdated_manager", find_manager_without_sources
-        )
+    return str(request.param)
 
 
 def deploy_and_clone(laptop: Checkout, clone: Checkout, tracked: dict[str, str], ignored: dict[str, str]) -> None:
@@ -49,7 +42,7 @@ def deploy_and_clone(laptop: Checkout, clone: Checkout, tracked: dict[str, str],
     ],
 )
 def test_bare_up_stops_before_it_removes_production_settings(
-    laptop: Checkout, clone: Checkout, production: str, loss: str
+    laptop: Checkout, clone: Checkout, production: str, loss: str, origin_format: str
 ) -> None:
     tracked = {"compose.yaml": BASE, "production.yaml": production}
     deploy_and_clone(laptop, clone, tracked, {".env": "COMPOSE_FILE=compose.yaml:production.yaml"})
@@ -61,7 +54,8 @@ def test_bare_up_stops_before_it_removes_production_settings(
 
     clone.shoal(f"up --no-start {BOTH_FILES}")
     assert clone.revision() == 1
-    clone.shoal("up -d", 0 if loss.endswith("user") else 1)  # the file is now this checkout's own
+    is_own_file = origin_format != "0.2.0"  # which recorded no checkout
+    clone.shoal("up -d", 0 if is_own_file and loss.endswith("user") else 1)
 
 
 @pytest.mark.parametrize("flags", ["--yes", "-f compose.yaml"])
@@ -85,7 +79,9 @@ def service(settings: str) -> str:
         "services: {debugger: {image: app}}",
     ],
 )
-def test_only_the_same_checkout_can_drop_a_temporary_file(laptop: Checkout, clone: Checkout, temporary: str) -> None:
+def test_only_the_same_checkout_can_drop_a_temporary_file(
+    laptop: Checkout, clone: Checkout, temporary: str, origin_format: str
+) -> None:
     api = "api: {image: app, deploy: {replicas: 2}, x-shoal: {web: 'shop.example.com:80'}}"
     paths = "\nx-shoal: {paths: {./media: {copies: 1}}}"
     tracked = {"compose.yaml": BASE.replace("api: {image: app}", api) + paths, "production.yaml": temporary}
@@ -94,6 +90,9 @@ def test_only_the_same_checkout_can_drop_a_temporary_file(laptop: Checkout, clon
     laptop.shoal(f"up --no-start {BOTH_FILES}")
     if "debugger" not in temporary:
         clone.shoal("up --no-start", 1)
+    if origin_format == "0.2.0":  # which recorded no checkout
+        assert BOTH_FILES in laptop.shoal("up --no-start", 1)
+        return
     assert "WARNING: Without production.yaml, these settings" in laptop.shoal("up --no-start")
     assert laptop.cluster.get(STACK_PATH)["Revisions"][-1]["Project"] == before
 

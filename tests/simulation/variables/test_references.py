@@ -124,10 +124,3 @@ def test_change_that_cannot_be_expanded_stores_nothing(laptop: Checkout) -> None
     assert "URL exceeds 64 KiB" in laptop.shoal(f"env set -p shop KEY={'x' * 40_000}", 1)
     assert "KEY is missing a value" in laptop.shoal("env set -p shop KEY=", 1)
     assert laptop.stored() == {"KEY": "a", "URL": "aa"}
-
-
-def test_import_reports_that_an_older_manager_keeps_no_references(laptop: Checkout) -> None:
-    with patch("manager.stacks.deploys.deployed_variables.find_outdated_manager", return_value="old"):
-        assert "references in URL are expanded only once" in import_text(laptop, DOTENV)
-    laptop.shoal("env set -p shop KEY=new")
-    assert laptop.stored()["URL"] == "db://old"

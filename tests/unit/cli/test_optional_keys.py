@@ -32,12 +32,6 @@ AUDIT_RECORD = {"Time": AT, "User": "", "Address": "", "Node": "a", "Objects": [
             {**STACK, "Revisions": REVISIONS, "History": HISTORY, "Strict": False},
             "1:1:unknown",
         ),
-        (
-            "env ls -p shop --format {{.Name}}:{{.File}}",
-            "stacks/shop/variables",
-            [{"Name": "KEY", "By": "", "At": AT}],
-            "KEY:",
-        ),
         ("events --audit", "audit", AUDIT_RECORD, "-@a update service web"),
     ],
 )

@@ -22,7 +22,9 @@ from tests.unit.cli.fake import chunked_response, fake_daemon, frame, json_respo
 
 PLAN = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "update"}]}
 LOGS = {"GET /tasks/t1/logs": chunked_response(frame(1, b"starting\n"), frame(2, b"\033[2JImportError\n"))}
-HISTORY = {"GET /shoal/v1/cluster/stacks/shop": json_response({"Revisions": [{"Status": "succeeded"}, {}]})}
+HISTORY = {
+    "GET /shoal/v1/cluster/stacks/shop": json_response({"Revisions": [{"Status": "succeeded"}, {}], "History": []})
+}
 
 
 @pytest.fixture(autouse=True)

@@ -22,7 +22,8 @@ AT = "2020-01-01T00:00:00Z"
 def service(name: str, level: str = "ok") -> dict[str, Any]:
     state = "running" if level == "ok" else "failing"
     names = {"Name": name, "DisplayName": name}
-    return {**names, "Level": level, "State": state, "Ready": 1, "Desired": 1, "URLs": [], "Ports": []}
+    notes = {"Maintenance": False, "MaintenanceRoutes": [], "Restarts": None, "LastInterruption": None}
+    return {**names, **notes, "Level": level, "State": state, "Ready": 1, "Desired": 1, "URLs": [], "Ports": []}
 
 
 def volume(name: str) -> dict[str, Any]:
@@ -32,8 +33,10 @@ def volume(name: str) -> dict[str, Any]:
 
 def report(level: str = "ok", **parts: Any) -> dict[str, Any]:
     deploy = {"Stack": "shop", "Revision": 3, "At": AT, "By": "me@laptop", "Status": "succeeded"}
+    deploy |= {"Source": None, "Serving": []}
     lists = {"Services": [service("shop_web")], "Deploys": [deploy], "Volumes": [], "Problems": []}
-    return {"Stack": "shop", "Level": level, "Cluster": None, **lists, **parts}
+    lists |= {"Notices": [], "CannotFailOver": []}
+    return {"Stack": "shop", "Level": level, "Cluster": None, "CheckingRequests": False, **lists, **parts}
 
 
 def test_large_report_fits_one_screen_and_shows_failures_first() -> None:
@@ -155,8 +158,8 @@ def test_foreground_reports_each_failure_once_despite_api_errors(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("cli.stack.watch.status.FOREGROUND_POLL_INTERVAL", 0)
-    failing = {"Problems": [{"Subject": "shop_web", "Check": "requests", "Text": "requests fail", "Remedy": ""}]}
-    responses = [{"Problems": []}, ApiError(503, "no leader"), failing, failing, CliError("disconnected")]
+    failing = report(Problems=[{"Subject": "shop_web", "Check": "requests", "Text": "requests fail", "Remedy": ""}])
+    responses = [report(), ApiError(503, "no leader"), failing, failing, CliError("disconnected")]
     warn_until_disconnected(Mock(clock=time, get=Mock(side_effect=responses)), "shop", ())
     assert capsys.readouterr().err == "WARNING: requests fail\n"
 
