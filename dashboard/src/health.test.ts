@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { type Finding, parseFindings } from "./findings/finding";
+import type { Finding } from "./findings/finding";
 import { serviceHealth, taskHealth } from "./health";
 import type { Service, Task } from "./state";
 
@@ -34,14 +34,4 @@ test("a stopped task shows why, unless it has an error", () => {
   const task = { state: "shutdown", error: "", stopped_because: "the node was down" } as Task;
   expect(taskHealth(task)).toMatchObject({ tone: "off", reason: "Stopped because the node was down." });
   expect(taskHealth({ ...task, error: "stopped by fencing" }).reason).toBe("stopped by fencing");
-});
-
-test("the findings of a 0.3.0 manager are assigned to their subjects", () => {
-  const subjects = { tasks: "shop_web", deploy: "shop", volumes: "shop_data", nodes: "db1", quorum: "" };
-  const findings = parseFindings({
-    Problems: Object.entries(subjects).map(([Check, Subject]) => ({ ...finding("warning"), Check, Subject })),
-    Services: [{ Name: "shop_web", Stack: "shop", State: "starting" }],
-  });
-  expect(findings.map(({ SubjectType }) => SubjectType)).toEqual(["service", "stack", "volume", "node", "cluster"]);
-  expect(findings[0]).toMatchObject({ Stack: "shop", InProgress: true });
 });

@@ -26,7 +26,7 @@ export interface Service {
   urls?: string[]; // URLs of its domains
   stopped?: boolean; // stopped by a user
   excused?: boolean; // a failed job of a secondary project, which needs no attention
-  maintenance?: boolean; // a user has closed its routes; managers of 0.4.0 lack it
+  maintenance?: boolean; // a user has closed its routes
   maintenance_routes?: string[]; // the addresses that the route option closes
   follows?: string; // description of the autoscaling rule
   version?: number; // the spec version that all tasks should run

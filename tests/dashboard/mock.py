@@ -132,6 +132,7 @@ def generate_routes(cluster):
             {
                 "Address": service["urls"][0].removeprefix("https://"),
                 "URL": service["urls"][0],
+                "Shown": service["urls"][0],
                 "Service": service["name"],
                 "ServiceID": service["id"],
                 "Port": 8000,
@@ -177,6 +178,7 @@ def generate_volumes(cluster):
             {
                 "Name": f"{service['name']}_data",
                 "Home": primary["name"],
+                "HomeState": primary["state"],
                 "Nodes": [{"Name": primary["name"], "State": primary["state"]}],
                 "Services": [service["name"]],
                 "BackupEntry": {"Stack": service["stack"], "Keys": ["x-shoal", "paths", "./data"]},
@@ -190,20 +192,22 @@ def generate_volumes(cluster):
 
 
 def generate_status(cluster):
-    """Return the findings about failed services and down nodes, in the format of a 0.3.0 manager."""
-    failures = [("tasks", each["name"], each["health"]["why"]) for each in cluster["services"]]
-    failures += [("nodes", each["name"], each["reason"]) for each in cluster["nodes"]]
+    """Return the findings about failed services and down nodes."""
+    failures = [("tasks", "service", each, each["health"]["why"]) for each in cluster["services"]]
+    failures += [("nodes", "node", each, each["reason"]) for each in cluster["nodes"]]
     return {
-        "Services": [{"Name": each["name"], "Stack": each["stack"], "State": ""} for each in cluster["services"]],
         "Problems": [
             {
                 "Level": "error",
                 "Check": check,
-                "Subject": name,
-                "Text": f"{name}: {text}",
+                "Subject": subject["name"],
+                "SubjectType": subject_type,
+                "Stack": subject.get("stack", ""),
+                "InProgress": False,
+                "Text": f"{subject['name']}: {text}",
                 "Remedy": "run `shoal doctor`",
             }
-            for check, name, text in failures
+            for check, subject_type, subject, text in failures
             if text
         ],
     }
@@ -363,7 +367,8 @@ class MockDashboardServer:
 
     async def _stack(self, request):
         stack = next(stack for stack in self.cluster["stacks"] if stack["name"] == request.match_info["name"])
-        return web.json_response({"Name": stack["name"], "Revisions": generate_revisions(stack)})
+        revisions = generate_revisions(stack)
+        return web.json_response({"Name": stack["name"], "Revisions": revisions, "History": revisions, "Serving": []})
 
     async def _volumes(self, _request):
         return web.json_response(generate_volumes(self.cluster))

@@ -10,7 +10,6 @@ from typing import NamedTuple
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from common.reasons import ERROR_CODE_HEADER
 from tests.dashboard import private_repository
 from tests.dashboard.live_node import button, open_route, running_node
 from tests.harness.daemon import Daemon
@@ -136,28 +135,6 @@ def test_cleared_checkbox_turns_the_strict_setting_off(page: Page, shoald: Daemo
     button(page, "Connect and deploy").click()
     expect(page.get_by_role("heading", name="Deploy of lax")).to_be_visible()
     assert shoald.shoal("stack", "strict", "lax").stdout == "off\n"
-
-
-def reject_like_older_manager(page: Page, url: str, status: int = 404, code: str = "unknown_endpoint") -> None:
-    headers = {ERROR_CODE_HEADER: code}
-    page.route(url, lambda route: route.fulfill(status=status, headers=headers, json={"message": "older"}), times=1)
-
-
-@pytest.mark.parametrize(("status", "code"), [(404, "unknown_endpoint"), (409, "outdated_manager")])
-def test_older_manager_connects_without_the_strict_setting(page: Page, remote: Remote, status: int, code: str) -> None:
-    reject_like_older_manager(page, "**/follow/connect*")
-    reject_like_older_manager(page, "**/strict*", status, code)
-    open_project_form(page, remote, f"older{status}")
-    button(page, "Connect and deploy").click()
-    expect(page.get_by_role("heading", name=f"Deploy of older{status}")).to_be_visible()
-    expect(page.locator(".toasts")).to_contain_text(f"shoal stack strict on older{status}")
-
-
-def test_manager_that_ignores_the_query_asks_for_an_upgrade(page: Page, remote: Remote) -> None:
-    reject_like_older_manager(page, "**/follow/name*", 400, "invalid_argument")
-    reject_like_older_manager(page, "**/follow/settings*")
-    submit_field(page, "Repository URL", remote.url)
-    expect(page.locator("form").get_by_role("alert")).to_contain_text("older release")
 
 
 def test_edits_keep_the_other_settings(page: Page, shoald: Daemon, remote: Remote) -> None:

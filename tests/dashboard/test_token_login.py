@@ -27,7 +27,6 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
             page = visit(url, ignore_https_errors=True)
             field = page.get_by_label("Access token")
             expect(field).to_be_focused()
-            assert page.context.cookies() == []
             for text, expected in (("wrong ä", "the token is invalid or has expired"), (token, "1 node, 1 service")):
                 field.fill(text)
                 page.keyboard.press("Enter")

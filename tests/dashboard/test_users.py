@@ -206,17 +206,6 @@ def test_remote_access_needs_confirmation_and_reports_a_busy_port(page: Page, sh
     assert shoald.call_api("/swarm")["Spec"] == {**spec, "Labels": labels}
 
 
-def test_older_manager_is_asked_to_upgrade(page: Page) -> None:
-    headers = {"Shoal-Error-Code": "unknown_endpoint"}
-    page.route(f"**{ACCESS_PATH}?*", lambda route: route.fulfill(status=404, headers=headers, json={}))
-    try:
-        page.reload()
-        expect(page.get_by_role("region", name="Remote access")).to_contain_text("Upgrade the cluster")
-        expect(button(page, "Enable remote access")).to_be_hidden()
-    finally:
-        page.unroute_all()
-
-
 def test_certificate_of_a_former_root_is_shown_as_invalid(page: Page, shoald: Daemon, tmp_path: Path) -> None:
     context = ("--host", "tcp://localhost:2376", "-o", str(tmp_path / "context"))
     assert shoald.shoal("user", "create", "anna", "--role", "view", *context).returncode == 0

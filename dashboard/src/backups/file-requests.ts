@@ -1,6 +1,5 @@
 /** Reads a backup with the requests of `shoal volume files` and `shoal volume download`. */
 import { postForJsonLines, withTicket } from "../api";
-import { orAskForUpgrade } from "../older-manager";
 import { BACKUPS_PATH } from "./requests";
 
 export interface BackupLocation {
@@ -30,7 +29,7 @@ export async function fetchBackupFiles(
   signal: AbortSignal,
 ): Promise<BackupFile[]> {
   const body = { ...location, Path };
-  const messages = await orAskForUpgrade(postForJsonLines<ListingMessage>(`${BACKUPS_PATH}/files`, body, signal));
+  const messages = await postForJsonLines<ListingMessage>(`${BACKUPS_PATH}/files`, body, signal);
   const batches: BackupFile[][] = [];
   for await (const { Files = [], Complete, error } of messages) {
     if (error) throw new Error(error);

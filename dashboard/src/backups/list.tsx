@@ -9,7 +9,7 @@ import { matchesSearch, searchText } from "../ui/search-field";
 import { type Column, Table } from "../ui/table";
 import { AbsoluteTime, RelativeTime } from "../ui/time";
 import { isNarrow } from "../ui/viewport";
-import { type Volume, primaryState, toUnixSeconds } from "../volumes/cluster";
+import { type Volume, toUnixSeconds } from "../volumes/cluster";
 import "./backups.css";
 import { FilesDialog } from "./files";
 import { describeMissedPaths } from "./missed-paths";
@@ -54,7 +54,7 @@ const SNAPSHOT_COLUMNS: Column<Snapshot>[] = [
 
 /** Returns the node that can read a backup's files, or "" to leave the choice to the server, as for a restore. */
 function chooseReadingNode(snapshot: Snapshot, volume: Volume | undefined): string {
-  if (volume?.Home && primaryState(volume) === "ready") return "";
+  if (volume?.Home && volume.HomeState === "ready") return "";
   const ready = [...nodes.value.values()].filter(({ state }) => state === "ready");
   return (ready.find(({ id }) => id === snapshot.Node) ?? ready[0])?.id ?? "";
 }

@@ -1,6 +1,5 @@
 /** Lists and restores backups with the requests of `shoal volume snapshots` and `shoal volume restore`. */
 import { formatProgress, getJson, postWithProgress, sendJson } from "../api";
-import { orAskForUpgrade } from "../older-manager";
 import type { ReportProgress } from "../ui/toast";
 
 export const BACKUPS_PATH = "/shoal/v1/volumes";
@@ -30,7 +29,7 @@ export interface RestoreRequest {
 
 export interface RestorePlan {
   Warnings?: string[];
-  MayNotFit?: boolean | null; // unknown for a node of version 0.7.0
+  MayNotFit?: boolean;
 }
 
 interface RestoreStatus {
@@ -61,7 +60,7 @@ export async function restoreAsNewVolume(request: RestoreRequest, report: Report
 /** Follows a restore for which the managers stop and restart the volume's services. It continues if the tab closes. */
 export async function restoreInPlace(request: RestoreRequest, report: ReportProgress): Promise<void> {
   const response = sendJson<{ ID: string }>("POST", `${BACKUPS_PATH}/restore/in-place`, request);
-  const { ID } = await orAskForUpgrade(response).catch((error: Error) => failRestore(request, error.message));
+  const { ID } = await response.catch((error: Error) => failRestore(request, error.message));
   for (;;) {
     const { State, Message } = await getJson<RestoreStatus>(`/shoal/v1/cluster/restores/${ID}`);
     if (State === "failed") failRestore(request, Message);

@@ -5,7 +5,7 @@ import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { AbsoluteTime } from "../ui/time";
 import { runWithProgress } from "../ui/toast";
-import { type Volume, primaryState, toUnixSeconds } from "../volumes/cluster";
+import { type Volume, toUnixSeconds } from "../volumes/cluster";
 import { type RestorePlan, type Snapshot, fetchRestorePlan, restoreAsNewVolume, restoreInPlace } from "./requests";
 
 interface Props {
@@ -29,7 +29,7 @@ function findServicesToStop({ Services }: Volume): Service[] {
 /** Returns the name of the node that has the volume, or "" if the user must choose a node. */
 function findVolumeNode(volume: Volume): string {
   const { Home, Nodes } = volume;
-  if (Home) return primaryState(volume) === "ready" ? Home : "";
+  if (Home) return volume.HomeState === "ready" ? Home : "";
   return Nodes.length === 1 && Nodes[0]!.State === "ready" ? Nodes[0]!.Name : "";
 }
 
@@ -140,7 +140,7 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
             <strong>Warning:</strong> {warning}.
           </p>
         ))}
-        {warnings.length > 0 && plan.MayNotFit !== false && (
+        {warnings.length > 0 && plan.MayNotFit && (
           <label class="inline">
             <input
               type="checkbox"

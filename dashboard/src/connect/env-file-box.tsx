@@ -25,9 +25,9 @@ function findDescribedFile({ MissingEnvFiles }: Project, example: string): strin
 }
 
 function ExampleNames({ project, input, values }: Pick<Props, "project" | "input" | "values">) {
-  const absent = (project.Examples ?? [])
-    .filter(({ File }) => findDescribedFile(project, File) === input.standsInFor)
-    .filter(({ Name }) => !values || !Object.hasOwn(values, Name));
+  const absent = project.Examples.filter(({ File }) => findDescribedFile(project, File) === input.standsInFor).filter(
+    ({ Name }) => !values || !Object.hasOwn(values, Name),
+  );
   const files = [...new Set(absent.map(({ File }) => File))];
   const listNames = (file: string): string[] => absent.filter(({ File }) => File === file).map(({ Name }) => Name);
   return (

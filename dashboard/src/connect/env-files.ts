@@ -27,7 +27,7 @@ export const hasContent = ({ file, text }: EnvSource): boolean => Boolean(file |
 export const envFileField = (file: string): string => `Content:${file}`;
 
 /** Returns .env, to which the others can refer, and then each file that is missing. */
-export function listEnvFiles({ MissingEnvFiles, RawEnvFiles = [] }: Project, inputs: EnvFileInputs): EnvFileInput[] {
+export function listEnvFiles({ MissingEnvFiles, RawEnvFiles }: Project, inputs: EnvFileInputs): EnvFileInput[] {
   return [...new Set([DOTENV, ...MissingEnvFiles])].map((name) => {
     const { text = "", file = null, isSkipped = false } = inputs.get(name) ?? {};
     const isMissing = MissingEnvFiles.includes(name);

@@ -2,7 +2,7 @@ import { services } from "../live";
 import { pageUrl } from "../router";
 import { ServiceEndpoints } from "../services/endpoints";
 import { BuildLog } from "../stacks/build-log";
-import { type Deploy, type StackDetails, listDeploys, useStackDetails } from "../stacks/history";
+import { type Deploy, type StackDetails, useStackDetails } from "../stacks/history";
 import { RevisionItem } from "../stacks/revision-item";
 import { Loading } from "../ui/loading";
 import { Notice } from "../ui/notice";
@@ -22,7 +22,7 @@ function Addresses({ stack }: { stack: string }) {
 /** A stack that already followed gets no new build if only its token has changed. It then keeps its `Commit`. */
 function findDeploy(details: StackDetails, previousBuild: number): Deploy | undefined {
   const first = details.Commit ? 1 : previousBuild + 1;
-  return listDeploys(details).findLast(({ Build = 0 }) => Build >= first);
+  return details.History.findLast(({ Build = 0 }) => Build >= first);
 }
 
 function Progress({ details, deploy }: { details: StackDetails; deploy: Deploy | undefined }) {

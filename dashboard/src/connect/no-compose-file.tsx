@@ -23,7 +23,7 @@ interface Props {
 }
 
 /** Renders the ways forward if the settings select no compose file. */
-export function NoComposeFile({ project: { FoundComposeFiles = [], Dockerfile }, entered, onSelect }: Props) {
+export function NoComposeFile({ project: { FoundComposeFiles, Dockerfile }, entered, onSelect }: Props) {
   if (Dockerfile) {
     return (
       <section class="connect-section" aria-label="Compose file to commit">

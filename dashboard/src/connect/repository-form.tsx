@@ -61,7 +61,7 @@ export function RepositoryForm({ draft, onChange, onInspected }: Props) {
   const submit = async (): Promise<void> => {
     setUnusable(null);
     const repository = await inspectDraft(draft);
-    const { Files, ProjectError, ProjectErrorField = "" } = repository.project;
+    const { Files, ProjectError, ProjectErrorField } = repository.project;
     if (Files.length) return onInspected(repository);
     setUnusable(repository.project);
     throw new FieldError(ProjectErrorField, ProjectError);

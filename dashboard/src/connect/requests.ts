@@ -1,6 +1,5 @@
 /** The requests that connect a repository and edit a followed stack. The managers decide which settings are kept. */
 import { ApiError, getJson, sendJson } from "../api";
-import { UPGRADE_MESSAGE, isSupported, orAskForUpgrade } from "../older-manager";
 import { canCall } from "../session";
 import { type CommitRole, type FollowSettings, LOCAL_AUTHOR, stackPath } from "../stacks/history";
 import { encodeBase64 } from "../ui/base64";
@@ -32,12 +31,11 @@ export interface Project {
   Variables: ProjectVariable[];
   MissingEnvFiles: string[];
   ProjectError: string;
-  // Version 0.7.0 sends none of the following.
-  ProjectErrorField?: string;
-  RawEnvFiles?: string[];
-  Examples?: { File: string; Name: string; Value?: string }[];
-  FoundComposeFiles?: string[];
-  Dockerfile?: FoundDockerfile | null;
+  ProjectErrorField: string;
+  RawEnvFiles: string[];
+  Examples: { File: string; Name: string; Value?: string }[];
+  FoundComposeFiles: string[];
+  Dockerfile: FoundDockerfile | null;
 }
 
 /** What a stack gets before its first deploy. */
@@ -56,28 +54,16 @@ interface Inspection {
 
 export const canFollow = (): boolean => canCall("POST /shoal/v1/cluster/stacks/{name}/follow");
 
-function postToCurrentManager<T>(path: string, body: unknown): Promise<T> {
-  return orAskForUpgrade(sendJson<T>("POST", path, body));
-}
-
 /** Fetches the repository, and stores nothing. If `stack` is empty, the managers choose it. */
-export async function inspectRepository(stack: string, inspection: Inspection): Promise<Project> {
-  const path = `${stackPath(stack || "unnamed")}/follow`;
-  try {
-    return await postToCurrentManager(`${path}/name?variables=1`, { ...inspection, FindsName: !stack });
-  } catch (error) {
-    // Version 0.6.0 misreads the request, and names no fields. It is recognized by a route that it lacks.
-    const mayBeOlder = error instanceof ApiError && error.status === 400 && !error.field;
-    const probe = () => isSupported(sendJson("POST", `${path}/settings?dry-run=1`, {})).catch(() => true);
-    if (mayBeOlder && !(await probe())) throw new ApiError(UPGRADE_MESSAGE, error.status);
-    throw error;
-  }
+export function inspectRepository(stack: string, inspection: Inspection): Promise<Project> {
+  const path = `${stackPath(stack || "unnamed")}/follow/name?variables=1`;
+  return sendJson("POST", path, { ...inspection, FindsName: !stack });
 }
 
 /** Returns the variables by file, and stores nothing. */
 export async function readEnvFiles(stack: string, files: EnvUpload[]): Promise<Record<string, Record<string, string>>> {
   const path = `${stackPath(stack)}/follow/connect?dry-run=1`;
-  const { Values } = await postToCurrentManager<{ Values: Record<string, Record<string, string>> }>(path, {
+  const { Values } = await sendJson<{ Values: Record<string, Record<string, string>> }>("POST", path, {
     EnvFiles: files,
   });
   return Values;
@@ -96,24 +82,7 @@ export function sendConnection(
 
 /** Changes the non-empty `settings`, provided that the stack still has the `expected` ones. */
 export function updateFollow(stack: string, settings: FollowSettings, expected: FollowSettings | null): Promise<void> {
-  return postToCurrentManager(`${stackPath(stack)}/follow/settings`, { Settings: settings, Expected: expected });
-}
-
-/** Throws what `updateFollow` would, and changes nothing. */
-export function checkFollowUpdate(
-  stack: string,
-  settings: FollowSettings,
-  expected: FollowSettings | null,
-): Promise<void> {
-  return postToCurrentManager(`${stackPath(stack)}/follow/settings?dry-run=1`, {
-    Settings: settings,
-    Expected: expected,
-  });
-}
-
-/** Returns false if a manager is too old for the setting. */
-export function setStrict(stack: string, isStrict: boolean): Promise<boolean> {
-  return isSupported(sendJson("POST", `${stackPath(stack)}/strict?enabled=${isStrict}`));
+  return sendJson("POST", `${stackPath(stack)}/follow/settings`, { Settings: settings, Expected: expected });
 }
 
 export async function findFreeSecretName(stack: string, current: FollowSettings | null): Promise<string> {

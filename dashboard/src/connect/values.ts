@@ -30,7 +30,7 @@ function isSample({ Name, Default = "", Source }: ProjectVariable, example: stri
 }
 
 /** Returns the variables that look like passwords, and whose values anyone who can read the repository knows. */
-export function listSamplePasswords({ Variables, Examples = [] }: Project, provided: Provided): string[] {
+export function listSamplePasswords({ Variables, Examples }: Project, provided: Provided): string[] {
   const examples = new Map(Examples.map(({ Name, Value = "" }) => [Name, Value]));
   return Variables.filter((variable) => isSample(variable, examples.get(variable.Name) ?? "", provided)).map(
     ({ Name }) => Name,
@@ -47,7 +47,7 @@ export function describeVariable(variable: ProjectVariable, project: Project, do
   if (Required) return "Required.";
   if (Default) return `If empty, the default is used, which may be only a sample: ${Default}`;
 
-  const example = project.Examples?.find((each) => each.Name === Name);
+  const example = project.Examples.find((each) => each.Name === Name);
   if (example?.Value) return `${example.File} has this sample, which is not deployed: ${example.Value}`;
   if (example) return `Listed in ${example.File}. It has no default.`;
   return "It has no default.";

@@ -124,7 +124,7 @@ function WebhookSection({ stack }: { stack: string }) {
     setAction(null);
     void reload();
   };
-  if (!webhook) return null; // also if the manager runs an older release
+  if (!webhook) return null;
   return (
     <>
       <section class="connect-section connect-repository" aria-label="Webhook">

@@ -9,7 +9,7 @@ import {
   maskValues,
 } from "./steps";
 import { withRunningImages } from "./running-images";
-import { escapeDollars, toComposeYaml } from "./yaml";
+import { toComposeYaml } from "./yaml";
 
 const plan: Plan = {
   Name: "shop",
@@ -102,7 +102,7 @@ test("a project serializes to a compose file", () => {
     services: {
       web: {
         image: "nginx:1.27",
-        command: ["sh", "-c", "echo $HOME # it"],
+        command: ["sh", "-c", "echo $$HOME # it"],
         environment: { A: "1", B: null, on: "no" },
         volumes: [{ type: "volume", source: "data" }],
         deploy: { replicas: 2 },
@@ -110,7 +110,7 @@ test("a project serializes to a compose file", () => {
       },
     },
   };
-  expect(toComposeYaml(escapeDollars(project))).toBe(`services:
+  expect(toComposeYaml(project)).toBe(`services:
   web:
     image: nginx:1.27
     command:

@@ -32,9 +32,7 @@ async function planDeployment(name: string, text: string, revision: number): Pro
   const current = stacks.value.has(name) ? (await fetchStackDetails(name)).Revisions.at(-1) : undefined;
   const deployed = Object.keys(current?.Contents ?? {}); // these need no file
   const request = { name, text, deployed, revision };
-  const parsed = await sendJson<{ deployment: Deployment; revision?: number }>("POST", "/dashboard/project", request);
-  if (revision && parsed.revision !== revision)
-    throw new Error("This node cannot resolve the file's variables: finish the upgrade, or deploy with `shoal up`.");
+  const parsed = await sendJson<{ deployment: Deployment }>("POST", "/dashboard/project", request);
   const deployment = withRunningImages(name, parsed.deployment, current ? await fetchDeployedSpecs(name) : []);
   const post = (query: string): Promise<Plan> => sendJson<Plan>("POST", `${stackPath(name)}${query}`, deployment);
   return { plan: await post("?dry-run=1"), apply: () => post("") };

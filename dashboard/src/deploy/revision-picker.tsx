@@ -4,13 +4,9 @@ import { type Revision, stackPath } from "../stacks/history";
 import { useFetch } from "../ui/data-hooks";
 import { formatAge } from "../ui/time";
 import { toast } from "../ui/toast";
-import { escapeDollars, toComposeYaml } from "./yaml";
+import { toComposeYaml } from "./yaml";
 import { useStoredValues, variablesPath } from "../variables/requests";
 import { maskSettings } from "../variables/masking";
-
-interface RevisionWithProject extends Revision {
-  Project: Record<string, object>;
-}
 
 interface Props {
   name: string;
@@ -18,25 +14,24 @@ interface Props {
   revision: number;
   /** If set, the current revision is loaded into the editor as soon as it arrives. */
   autoLoad: boolean;
-  /** `base` is the revision that the text's references and env files need, or 0. */
+  /** `base` is the revision that the text's references and env files need. */
   onEdit: (text: string, maskedText: string, base: number) => void;
   onRollback: (to: number) => void;
 }
 
 /** Lists a stack's revisions, which the user can edit or roll back to. */
 export function RevisionPicker({ name, revision: currentRevision, autoLoad, onEdit, onRollback }: Props) {
-  const [stack, , reload] = useFetch<{ Revisions: RevisionWithProject[] }>(stackPath(name));
+  const [stack, , reload] = useFetch<{ Revisions: Revision[] }>(stackPath(name));
   const [selected, setSelected] = useState(0);
   const stored = useStoredValues(name);
-  const load = async ({ Number: number, Project }: RevisionWithProject, signal?: AbortSignal): Promise<void> => {
+  const load = async ({ Number: number }: Revision, signal?: AbortSignal): Promise<void> => {
     const path = `${variablesPath(name)}/values?files=1&revision=${number}`;
-    const { Editable } = await getJson<{ Editable?: { Project: typeof Project } }>(path);
+    const { Editable } = await getJson<{ Editable: { Project: Record<string, object> } }>(path);
     if (signal?.aborted) return;
-    const project = Editable?.Project ?? escapeDollars(Project); // managers before 0.5.0 return no references
-    const masked = toComposeYaml(project, (unmasked) => maskSettings(unmasked, stored ?? []));
-    onEdit(toComposeYaml(project), masked, Editable ? number : 0);
+    const masked = toComposeYaml(Editable.Project, (unmasked) => maskSettings(unmasked, stored ?? []));
+    onEdit(toComposeYaml(Editable.Project), masked, number);
   };
-  const edit = (revision: RevisionWithProject, signal?: AbortSignal): void =>
+  const edit = (revision: Revision, signal?: AbortSignal): void =>
     void load(revision, signal).catch((error: unknown) =>
       toast(error instanceof Error ? error.message : String(error), true),
     );

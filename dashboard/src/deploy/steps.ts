@@ -118,7 +118,7 @@ export function formatFieldValue(text = ""): string {
   return escapeInvisible(text.replace(/@sha256:([0-9a-f]{12})[0-9a-f]*/g, "@$1")) || "none";
 }
 
-/** Lists the errors for the editor. Those of another file, and all from an older manager, have no line to jump to. */
+/** Lists the errors for the editor. Those of another file have no line to jump to. */
 export function listComposeErrors({ message, problems }: Pick<ApiError, "message" | "problems">): ComposeError[] {
   if (!problems.length) return message.split("\n").map((text) => ({ line: 0, text }));
   return problems.map(({ file, line, text }) => {

@@ -52,12 +52,6 @@ function hasDefaultRestartPolicy(service: Entry, deploy: Entry): boolean {
   );
 }
 
-/** Protects the values of a project that is already interpolated from another interpolation. */
-export function escapeDollars(project: Project): Project {
-  const escape = (_: string, value: unknown) => (typeof value === "string" ? value.replaceAll("$", "$$$$") : value);
-  return JSON.parse(JSON.stringify(project, escape)) as Project;
-}
-
 /** Serializes `project`, which maps section names to their uninterpolated contents. Empty sections are omitted. */
 export function toComposeYaml(project: Project, mask = (unmasked: Project) => unmasked): string {
   const services = Object.entries(project.services ?? {}).map(([name, service]) => [

@@ -79,7 +79,7 @@ export function RouteDetail({ routes, reload }: { routes: readonly Route[]; relo
 }
 
 function RouteBackend({ route }: { route: Route }) {
-  const { Certificate, Settings = {} } = route;
+  const { Certificate, Settings } = route;
   const settingsText = formatRouteSettings(route);
   const tasks = (currentTasksByService.value.get(route.ServiceID) ?? []).filter(({ state }) => state === "running");
   return (

@@ -62,9 +62,7 @@ export function NotableRequests({ address }: { address: string }) {
         <h2>Slow and failed requests</h2>
       </div>
       {Missing.length > 0 && (
-        <Notice tone="warn">
-          The list omits nodes that are unreachable or run an older release: {Missing.join(", ")}.
-        </Notice>
+        <Notice tone="warn">The list omits nodes that are unreachable: {Missing.join(", ")}.</Notice>
       )}
       {Requests.length ? (
         <Table

@@ -15,7 +15,13 @@ const shop: Route = {
   Service: "shop_web",
   ServiceID: "s1",
   Port: 80,
+  Shown: "https://shop.example.com/admin",
   Troubles: [],
+  Nodes: {},
+  Steps: {},
+  Settings: {},
+  Down: false,
+  Pending: false,
   Until: "2026-03-01T00:00:00Z",
   Certificate: { Issuer: "Let's Encrypt (R11)", Since: "", Until: "2026-03-01T00:00:00Z", Renewal: null },
 };
@@ -32,7 +38,6 @@ test("node errors are reported once, not for each route", () => {
   expect(nodeRoutingErrors([{ ...route, Steps }, route, shop])).toEqual([
     { nodes: ["b", "a"], reason, fix: "stop the container" },
   ]);
-  expect(routeErrors({ ...shop, Troubles: ["error from an older manager"] })).toEqual(["error from an older manager"]);
 });
 
 test("a route is down only if the managers report that", () => {

@@ -15,24 +15,23 @@ export interface Route {
   Port: number; // target port of the tasks; 0 if unknown
   Troubles: string[]; // node errors come last
   Until: string | null;
-  // Managers before 0.2.0 omit the following fields.
-  Shown?: string; // the URL with its hostname in Unicode
-  Nodes?: Record<string, string>; // nodes that do not serve the route: name to reason
-  Steps?: Record<string, string>; // suggested fixes for some of the errors
-  Settings?: Record<string, SettingValue>;
-  Certificate?: { Issuer: string; Since: string; Until: string; Renewal: string | null } | null;
-  Down?: boolean; // one of the errors makes requests fail
-  Pending?: boolean; // the first certificate has not been issued yet
+  Shown: string; // the URL with its hostname in Unicode
+  Nodes: Record<string, string>; // nodes that do not serve the route: name to reason
+  Steps: Record<string, string>; // suggested fixes for some of the errors
+  Settings: Record<string, SettingValue>;
+  Certificate: { Issuer: string; Since: string; Until: string; Renewal: string | null } | null;
+  Down: boolean; // one of the errors makes requests fail
+  Pending: boolean; // the first certificate has not been issued yet
 }
 
 /** Returns the errors of the route itself, excluding node errors. */
-export const routeErrors = ({ Troubles, Nodes = {} }: Route): string[] =>
+export const routeErrors = ({ Troubles, Nodes }: Route): string[] =>
   Troubles.slice(0, Troubles.length - Object.keys(Nodes).length);
 
 /** Labels the managers' verdict on a route. */
 export function routeHealth(route: Route): Health {
   const reason = routeErrors(route).join("; ");
-  if (!reason && route.Settings?.["Maintenance"])
+  if (!reason && route.Settings["Maintenance"])
     return { tone: "off", label: "in maintenance", reason: "every request gets status 503" };
   if (!reason) return { tone: "good", label: "healthy", reason };
   if (route.Down) return { tone: "bad", label: "down", reason };
@@ -44,7 +43,7 @@ export function routeHealth(route: Route): Health {
 export const stripScheme = (url: string): string => url.replace(/^https?:\/\//, "");
 
 /** Returns the route's address for display. */
-export const displayAddress = ({ Shown, URL }: Route): string => stripScheme(Shown ?? URL);
+export const displayAddress = ({ Shown }: Route): string => stripScheme(Shown);
 
 /** Names under localhost can be automatic, and visitors cannot reach them. */
 export const isOwnDomain = (url: string): boolean => !/^https?:\/\/[^/]*\.localhost(:|\/|$)/.test(url);
@@ -52,19 +51,19 @@ export const isOwnDomain = (url: string): boolean => !/^https?:\/\/[^/]*\.localh
 const hostOf = ({ Address }: Route): string => Address.split("/")[0]!;
 const isLocalDomain = (route: Route): boolean => /\.?(localhost|internal)$/.test(hostOf(route));
 const needsCertificate = (route: Route): boolean =>
-  !["off", "passthrough"].includes(String(route.Settings?.["TLS"])) && !isLocalDomain(route);
+  !["off", "passthrough"].includes(String(route.Settings["TLS"])) && !isLocalDomain(route);
 
 /** Returns whether the cluster obtains the route's certificate from a CA. */
 export const hasManagedCertificate = (route: Route): boolean =>
-  needsCertificate(route) && !route.Settings?.["Certificate"];
+  needsCertificate(route) && !route.Settings["Certificate"];
 
 /** Returns the hostname that the certificate is requested for. */
 export const certificateHost = hostOf;
 
 /** Describes the issuer of the certificate that clients see. */
 export function describeIssuer(route: Route): string {
-  if (route.Settings?.["TLS"] === "off") return "none (HTTP only)";
-  if (route.Settings?.["TLS"] === "passthrough") return "TLS passthrough";
+  if (route.Settings["TLS"] === "off") return "none (HTTP only)";
+  if (route.Settings["TLS"] === "passthrough") return "TLS passthrough";
   if (route.Certificate) return route.Certificate.Issuer || "unknown issuer";
   return isLocalDomain(route) ? "issued by the node" : "none yet";
 }
@@ -79,7 +78,7 @@ export function formatExpiry({ Until }: Route, now: number): string {
 const CODECS: Record<string, Codec<number>> = { MaxBody: bytesCodec, Timeout: durationCodec };
 
 /** Formats the route's settings with their compose file keys: `strip, rate: 20/s`. */
-export const formatRouteSettings = ({ Settings = {} }: Route): string =>
+export const formatRouteSettings = ({ Settings }: Route): string =>
   Object.entries(Settings)
     .map(([field, value]) => {
       const name = field.replace(/([a-z])([A-Z])/g, "$1_$2").toLowerCase();
@@ -106,9 +105,9 @@ export interface NodeRoutingError {
 /** Returns the nodes that do not route to services, grouped by reason. */
 export function nodeRoutingErrors(routes: readonly Route[]): NodeRoutingError[] {
   const byReason = new Map<string, NodeRoutingError>();
-  for (const { Nodes = {}, Steps } of routes)
+  for (const { Nodes, Steps } of routes)
     for (const [node, reason] of Object.entries(Nodes)) {
-      const group = byReason.get(reason) ?? { nodes: [], reason, fix: Steps?.[`node ${node}: ${reason}`] ?? "" };
+      const group = byReason.get(reason) ?? { nodes: [], reason, fix: Steps[`node ${node}: ${reason}`] ?? "" };
       if (!group.nodes.includes(node)) group.nodes.push(node);
       byReason.set(reason, group);
     }

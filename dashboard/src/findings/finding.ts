@@ -27,32 +27,14 @@ export interface Finding {
   isPreview?: boolean; // a preview's findings do not affect the cluster's status
 }
 
-type AddedField = "SubjectType" | "Stack" | "InProgress"; // managers up to 0.3.0 omit these
-type ReportedFinding = Omit<Finding, AddedField> & Partial<Pick<Finding, AddedField>>;
-
 export interface StatusResponse {
-  Problems: ReportedFinding[];
-  Services: { Name: string; Stack: string; State: string }[];
+  Problems: Finding[];
   Previews?: { Problems: Finding[] };
 }
 
-export function parseFindings({ Problems, Services, Previews }: StatusResponse): Finding[] {
-  const services = new Map(Services.map((service) => [service.Name, service]));
-  const production = Problems.map((finding) => {
-    const SubjectType = inferSubjectType(finding, services.has(finding.Subject));
-    const service = SubjectType === "service" ? services.get(finding.Subject) : undefined;
-    const Stack = SubjectType === "stack" ? finding.Subject : (service?.Stack ?? "");
-    return { SubjectType, Stack, InProgress: service?.State === "starting", ...finding };
-  });
+export function parseFindings({ Problems, Previews }: StatusResponse): Finding[] {
   const previews = (Previews?.Problems ?? []).map((finding) => ({ ...finding, isPreview: true }));
-  return [...production, ...previews];
-}
-
-function inferSubjectType({ Check, Subject }: ReportedFinding, isServiceName: boolean): SubjectType {
-  if (!Subject) return "cluster";
-  if (Check === "deploy") return "stack";
-  if (["nodes", "disk", "firewall"].includes(Check)) return "node";
-  return isServiceName ? "service" : "volume";
+  return [...Problems, ...previews];
 }
 
 export function findingTone({ Level, InProgress }: Finding): Tone {

@@ -1,6 +1,6 @@
 import { stacks } from "../live";
 import { pageUrl } from "../router";
-import { deployKey, listDeploys, useStackDetails } from "../stacks/history";
+import { deployKey, useStackDetails } from "../stacks/history";
 import { RevisionItem } from "../stacks/revision-item";
 import { Loading } from "../ui/loading";
 
@@ -12,7 +12,7 @@ export function RecentDeploys() {
   const [details, error] = useStackDetails(recent.slice(0, MAX_DEPLOYS).map(({ name }) => name));
   if (!details) return error ? <p class="error-text">{error}</p> : <Loading />;
   const deploys = details
-    .flatMap((each) => listDeploys(each).map((revision) => ({ stack: each.Name, revision })))
+    .flatMap((each) => each.History.map((revision) => ({ stack: each.Name, revision })))
     .sort((a, b) => Date.parse(b.revision.At) - Date.parse(a.revision.At));
   if (!deploys.length) return <p class="hint">None is recorded. Those of docker stack deploy never are.</p>;
   return (

@@ -106,11 +106,9 @@ function TargetStep() {
 function VolumeBackupsStep() {
   const volumes = useVolumes().volumes ?? [];
   const scheduled = volumes.filter(({ Target }) => Target).length;
-  const isManagerOlder = volumes.some(({ Services, BackupEntry }) => Services.length && BackupEntry === undefined);
 
   let text = "Once a service has a volume, a few compose lines back it up.";
   if (scheduled) text = `Volumes with a backup schedule: ${scheduled} of ${volumes.length}.`;
-  else if (isManagerOlder) text = "Upgrade the cluster to see the compose lines that back up a volume.";
   return (
     <Step title="Volume backups" text={text} isDone={scheduled > 0}>
       <ScheduleBackupsButton volumes={volumes} />

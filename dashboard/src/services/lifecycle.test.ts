@@ -1,5 +1,5 @@
 import { beforeEach, expect, test, vi } from "vitest";
-import { ApiError, getJson, sendJson } from "../api";
+import { getJson, sendJson } from "../api";
 import type { Service } from "../state";
 import { startServices, stopServices } from "./lifecycle";
 
@@ -13,7 +13,7 @@ beforeEach(() => {
   const stopped = { Stopped: true, Health: { State: "well" } };
   vi.mocked(getJson).mockResolvedValue([
     { ID: "web", Spec: { Name: "web" }, ...stopped },
-    { ID: "run", Spec: { Name: "run", Labels: { "shoal.one-off": "attached" } }, ...stopped },
+    { ID: "run", Spec: { Name: "run" }, ...stopped },
   ]);
 });
 
@@ -22,12 +22,6 @@ test("one request stops all services that still exist", async () => {
   expect(vi.mocked(sendJson).mock.calls).toEqual([
     ["POST", "/shoal/v1/cluster/services/stop", { Services: ["web", "run"] }],
   ]);
-});
-
-test("older managers start each service, except for one-off commands", async () => {
-  vi.mocked(sendJson).mockRejectedValueOnce(new ApiError("page not found", 404, "unknown_endpoint"));
-  await startServices(services);
-  expect(vi.mocked(sendJson).mock.calls.slice(1)).toEqual([["POST", "/shoal/v1/cluster/services/web/start"]]);
 });
 
 test("starting a stack names no service, and returns the notes about skipped jobs", async () => {

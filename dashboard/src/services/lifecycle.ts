@@ -1,15 +1,14 @@
 /** Stops and starts services with the requests of `shoal stop` and `shoal start`. The managers apply the order. */
-import { ApiError, getJson, sendJson } from "../api";
+import { getJson, sendJson } from "../api";
 import type { Service } from "../state";
 import type { ReportProgress } from "../ui/toast";
 
-const ONE_OFF_LABEL = "shoal.one-off";
 const POLL_INTERVAL_MS = 500;
 const MAX_IDS_PER_QUERY = 32;
 
 interface ServiceStatus {
   ID: string;
-  Spec: { Name: string; Labels?: Record<string, string> };
+  Spec: { Name: string };
   Stopped?: boolean;
   Health: { State: string };
 }
@@ -27,28 +26,12 @@ async function fetchStatuses(ids: readonly string[]): Promise<ServiceStatus[]> {
 /** Returns the managers' notes about the services that they have skipped. */
 async function requestAction(services: readonly Service[], action: "stop" | "start", options = {}): Promise<string[]> {
   const existing = await fetchStatuses(services.map(({ id }) => id)); // one-off commands can disappear at any time
-  try {
-    const path = `/shoal/v1/cluster/services/${action}`;
-    const response = await sendJson<{ Notes?: string[] } | undefined>("POST", path, {
-      Services: existing.map(({ ID }) => ID),
-      ...options,
-    });
-    return response?.Notes ?? [];
-  } catch (error) {
-    if (!isOlderManagerError(error)) throw error;
-    // Managers of release 0.2.0 or older take one service per request, and would run a one-off command again.
-    for (const { ID, Spec } of existing) {
-      if (action === "start" && Spec.Labels?.[ONE_OFF_LABEL] !== undefined) continue;
-      await sendJson("POST", `/shoal/v1/cluster/services/${ID}/${action}`);
-    }
-    return [];
-  }
-}
-
-function isOlderManagerError(error: unknown): boolean {
-  return (
-    error instanceof ApiError && (error.status === 403 || ["unknown_endpoint", "outdated_manager"].includes(error.code))
-  );
+  const path = `/shoal/v1/cluster/services/${action}`;
+  const response = await sendJson<{ Notes?: string[] } | undefined>("POST", path, {
+    Services: existing.map(({ ID }) => ID),
+    ...options,
+  });
+  return response?.Notes ?? [];
 }
 
 async function waitUntilStopped(ids: readonly string[], report: ReportProgress): Promise<void> {

@@ -1,5 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
-import { ApiError, sendJson } from "../api";
+import { sendJson } from "../api";
 import { Masked, StepView } from "../deploy/plan";
 import type { Plan } from "../deploy/steps";
 import type { ServiceDetails } from "./requests";
@@ -22,8 +22,7 @@ export function useUpdatePlan({ ID }: ServiceDetails, spec: ServiceSpec | null, 
     const requestPlan = (): Promise<unknown> =>
       sendJson<Plan>("POST", `/shoal/v1/cluster/services/${ID}/plan${query}`, JSON.parse(text)).then(
         onResult,
-        (error: Error) =>
-          onResult(error instanceof ApiError && error.status === 404 ? PLAN_UNSUPPORTED : error.message),
+        (error: Error) => onResult(error.message),
       );
     const timer = setTimeout(() => void requestPlan(), DEBOUNCE_MS);
     return () => {
@@ -34,11 +33,8 @@ export function useUpdatePlan({ ID }: ServiceDetails, spec: ServiceSpec | null, 
   return plan;
 }
 
-const PLAN_UNSUPPORTED = "The managers run an earlier release that cannot preview updates.";
-
 /** Returns whether the update can be submitted. */
-export const canSubmit = (plan: Plan | string | null): boolean =>
-  plan === PLAN_UNSUPPORTED || (typeof plan === "object" && Boolean(plan?.Changed));
+export const canSubmit = (plan: Plan | string | null): boolean => typeof plan === "object" && Boolean(plan?.Changed);
 
 export function UpdateChanges({ plan, stack }: { plan: Plan | string | null; stack: string }) {
   if (typeof plan === "string") return <p class="error-text">{plan}</p>;

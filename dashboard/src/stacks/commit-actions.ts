@@ -2,7 +2,6 @@
 import type { ComponentChildren } from "preact";
 import { sendJson } from "../api";
 import { invalidateFindings } from "../findings/store";
-import { orAskForUpgrade } from "../older-manager";
 import { navigate, pageUrl } from "../router";
 import { askConfirmation } from "../ui/dialog";
 import { runWithToast, toast } from "../ui/toast";
@@ -116,6 +115,6 @@ export async function cancelBuild(stack: string, build: number): Promise<void> {
   const title = `Cancel build ${build} of ${stack}?`;
   if (!(await askConfirmation({ title, text, action: "Stop the build", danger: true }))) return;
   const path = `${stackPath(stack)}/builds/${build}/cancel?by=${LOCAL_AUTHOR}`;
-  await runWithToast(() => orAskForUpgrade(sendJson("POST", path)), `Canceled build ${build} of ${stack}.`);
+  await runWithToast(() => sendJson("POST", path), `Canceled build ${build} of ${stack}.`);
   invalidateFindings();
 }

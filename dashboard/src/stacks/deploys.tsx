@@ -4,7 +4,7 @@ import type { Stack } from "../state";
 import { EmptyState } from "../ui/empty-state";
 import { BuildLogDialog } from "./build-log";
 import { cancelBuild, deployFromGit, redeploy } from "./commit-actions";
-import { type Deploy, type StackDetails, deployKey, findCurrentSource, listDeploys } from "./history";
+import { type Deploy, type StackDetails, deployKey, findCurrentSource } from "./history";
 import { RevisionItem } from "./revision-item";
 import { RollbackDialog } from "./rollback";
 
@@ -48,7 +48,7 @@ function DeployItem({ stack, details, deploy, isServing }: ItemProps) {
   const { Number: revision, Build: build = 0 } = deploy;
   const hasFailed = deploy.Status === "failed";
   const canRollBack = revision > 0 && revision !== stack.revision;
-  const isLatestBuild = build > 0 && listDeploys(details).every(({ Build = 0 }) => Build <= build);
+  const isLatestBuild = build > 0 && details.History.every(({ Build = 0 }) => Build <= build);
   return (
     <RevisionItem revision={deploy} title={revision ? `Revision ${revision}` : `Build ${build}`}>
       <span class="actions">
@@ -74,11 +74,11 @@ function DeployItem({ stack, details, deploy, isServing }: ItemProps) {
 }
 
 export function Deploys({ stack, details }: { stack: Stack; details: StackDetails }) {
-  const deploys = listDeploys(details).toReversed();
+  const deploys = details.History.toReversed();
   if (!deploys.length && details.Follow) return <EmptyState title="No deploys yet" />;
   if (!deploys.length) return <EmptyState title="No revisions">docker stack deploy does not record them.</EmptyState>;
 
-  const serving = (details.Serving ?? []).map(({ Revision }) => deploys.find((each) => each.Number === Revision));
+  const serving = details.Serving.map(({ Revision }) => deploys.find((each) => each.Number === Revision));
   return (
     <ul aria-label="Deploys">
       {deploys.map((deploy) => (

@@ -12,7 +12,6 @@ export interface RevisionSource {
   Uncommitted: boolean;
 }
 
-/** Managers before version 0.2.0 omit `Status`, `Message` and `Changes`. */
 export interface Revision {
   Number: number;
   By?: string;
@@ -53,25 +52,22 @@ export interface CommitRole {
   RestrictingUser?: string; // the deploy user whose changes await approval
 }
 
-/** Managers of version 0.3.0 omit `History` and `Serving`. */
 export interface StackDetails {
   Name: string;
   Revisions: Revision[];
-  History?: Deploy[];
-  Serving?: ServingRevision[];
+  History: Deploy[];
+  Serving: ServingRevision[];
   Strict?: boolean;
   Follow?: FollowSettings;
-  CommitRole?: CommitRole; // managers of version 0.6.0 omit it
+  CommitRole?: CommitRole; // only with `Follow`
   Commit?: string; // the last one that was deployed with these settings
   Trouble?: string;
 }
 
-export const listDeploys = (details: StackDetails): Deploy[] => details.History ?? details.Revisions;
-
 /** Returns the commit of the current revision. Commits that change nothing share a revision, and the last one counts. */
 export function findCurrentSource(details: StackDetails): RevisionSource | null {
   const current = details.Revisions.at(-1)?.Number;
-  return listDeploys(details).findLast(({ Number }) => Number === current)?.Source ?? null;
+  return details.History.findLast(({ Number }) => Number === current)?.Source ?? null;
 }
 
 export const shortCommit = (commit: string): string => commit.slice(0, 8);

@@ -1,6 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, getJson } from "../api";
-import { orAskForUpgrade } from "../older-manager";
 import { canManage } from "../session";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
@@ -32,7 +31,7 @@ function ReviewDialog({ stack, onClose }: { stack: string; onClose: () => void }
   const [review, setReview] = useState<Review | null>(null);
   const [error, setError] = useState("");
   const load = (): Promise<void> =>
-    orAskForUpgrade(getJson<Review>(`${stackPath(stack)}/review`)).then(setReview, (error: Error) => {
+    getJson<Review>(`${stackPath(stack)}/review`).then(setReview, (error: Error) => {
       setReview(null);
       setError(error.message);
     });
@@ -40,9 +39,7 @@ function ReviewDialog({ stack, onClose }: { stack: string; onClose: () => void }
 
   const approve = async (): Promise<void> => {
     try {
-      const waitForPoll = await orAskForUpgrade(
-        requestPoll(stack, `review/approve?fingerprint=${review?.Fingerprint}`),
-      );
+      const waitForPoll = await requestPoll(stack, `review/approve?fingerprint=${review?.Fingerprint}`);
       toast(`Approved. The commits of ${stack} have the admin role again.`);
       onClose();
       void reportPollAfterApproval(stack, waitForPoll);

@@ -1,9 +1,7 @@
-import { afterEach, expect, test, vi } from "vitest";
-import { addTarget, formatAddCommand } from "./requests";
+import { expect, test } from "vitest";
+import { formatAddCommand } from "./requests";
 
 const TARGET = { name: "nas", repository: "/mnt/my backups", credentials: "", key: "" };
-
-afterEach(() => void vi.unstubAllGlobals());
 
 test("the command quotes its arguments and saves a generated key", () => {
   expect(formatAddCommand(TARGET)).toBe("shoal volume target add nas '/mnt/my backups' > nas.key");
@@ -17,11 +15,3 @@ test.each(["rest:https://me:hu/sh@nas/", "rclone::s3,secret_access_key=hush:b"])
     );
   },
 );
-
-test.each([404, 405])("nothing is added if an older manager responds to credentials with %i", async (status) => {
-  const headers = { "Shoal-Error-Code": status === 404 ? "unknown_endpoint" : "" };
-  const fetch = vi.fn(async () => new Response('{"message": "page not found"}', { status, headers }));
-  vi.stubGlobal("fetch", fetch);
-  await expect(addTarget({ ...TARGET, credentials: "A=hush" })).rejects.toThrow("Upgrade the cluster");
-  expect(fetch).toHaveBeenCalledOnce();
-});

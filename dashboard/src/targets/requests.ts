@@ -1,6 +1,5 @@
 /** Adds backup targets with the requests of `shoal volume target add`. */
 import { sendJson } from "../api";
-import { orAskForUpgrade } from "../older-manager";
 import { BACKUPS_PATH } from "../backups/requests";
 import { blameField } from "../ui/form";
 import { shellCommand } from "../ui/shell";
@@ -23,7 +22,7 @@ interface ParsedCredentials {
 async function parseCredentials({ repository, credentials }: NewTarget): Promise<ParsedCredentials> {
   if (!credentials.trim()) return { Env: [], Warnings: [] };
   const body = { Repository: repository, Text: credentials };
-  return orAskForUpgrade(sendJson<ParsedCredentials>("POST", `${TARGETS_PATH}/credentials`, body));
+  return sendJson<ParsedCredentials>("POST", `${TARGETS_PATH}/credentials`, body);
 }
 
 /** Verifies and stores a target, and returns the server's warnings. */

@@ -1,6 +1,5 @@
 import { useState } from "preact/hooks";
 import { ApiError, sendJson } from "../api";
-import { orAskForUpgrade } from "../older-manager";
 import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { SelectField, TextField } from "../ui/field";
@@ -48,7 +47,7 @@ export function ScheduleDialog({ report, targets, onSaved, onClose }: Props) {
     const base = previous ? { Previous: previous.Schedule } : { To: values.To };
     const request = { ...base, ...edits, Every: edits.Every?.trim(), Passphrase: passphrase };
     try {
-      onSaved(await orAskForUpgrade(sendJson<ScheduleReport>("POST", `${SCHEDULE_PATH}/update`, request)));
+      onSaved(await sendJson<ScheduleReport>("POST", `${SCHEDULE_PATH}/update`, request));
     } catch (error) {
       if (error instanceof ApiError && error.status === 409) setPrevious(await fetchSchedule());
       throw error;

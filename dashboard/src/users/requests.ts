@@ -1,5 +1,4 @@
 import { getJson } from "../api";
-import { orAskForUpgrade } from "../older-manager";
 
 export const USERS_PATH = "/shoal/v1/cluster/users";
 export const REMOTE_ACCESS_PATH = "/shoal/v1/cluster/api";
@@ -43,5 +42,5 @@ export interface RemoteAccess {
 
 /** Fetches the state of the TCP API and, for a user, the commands that connect a client. */
 export async function fetchRemoteAccess(user: string): Promise<RemoteAccess> {
-  return orAskForUpgrade(getJson<RemoteAccess>(`${REMOTE_ACCESS_PATH}?${new URLSearchParams({ user })}`));
+  return getJson<RemoteAccess>(`${REMOTE_ACCESS_PATH}?${new URLSearchParams({ user })}`);
 }

@@ -1,6 +1,5 @@
 /** Sends an env file to the managers, which read it as `shoal env import` does. */
 import { sendJson } from "../api";
-import { orAskForUpgrade } from "../older-manager";
 import { LOCAL_AUTHOR } from "../stacks/history";
 import { FieldError } from "../ui/form";
 import { shellCommand } from "../ui/shell";
@@ -43,7 +42,7 @@ export async function readUpload({ text, file, standsInFor, isRaw }: EnvSource):
 
 export async function sendUpload(stack: string, upload: EnvUpload, isDryRun: boolean): Promise<EnvImportResult> {
   const path = `${variablesPath(stack)}/import?dry-run=${isDryRun}`;
-  return orAskForUpgrade(sendJson<EnvImportResult>("POST", path, { ...upload, By: LOCAL_AUTHOR }));
+  return sendJson<EnvImportResult>("POST", path, { ...upload, By: LOCAL_AUTHOR });
 }
 
 export function importCommand(stack: string, { file, standsInFor }: EnvSource): string {

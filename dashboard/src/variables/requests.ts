@@ -6,7 +6,7 @@ import { LOCAL_AUTHOR, stackPath } from "../stacks/history";
 
 export interface Variable {
   Name: string;
-  /** The env file that it was imported from. Managers of version 0.3.0 omit it. */
+  /** The env file that it was imported from. */
   File?: string;
   By: string;
   At: string;
@@ -25,10 +25,10 @@ export function updateKey(variable: Variable, all: Variable[]): string {
   return isShared && !variable.File ? `.env:${variable.Name}` : variableKey(variable);
 }
 
-/** Returns the values by `variableKey`. Managers of version 0.3.0 respond with only those. */
+/** Returns the values by `variableKey`. */
 export async function fetchValues(stack: string): Promise<Record<string, string>> {
-  const body = await getJson<Record<string, unknown>>(`${variablesPath(stack)}/values?files=1`);
-  return (typeof body.Values === "object" ? body.Values : body) as Record<string, string>;
+  const { Values } = await getJson<{ Values: Record<string, string> }>(`${variablesPath(stack)}/values?files=1`);
+  return Values;
 }
 
 export const updateVariables = (stack: string, update: { Set?: Record<string, string>; Unset?: string[] }) =>
@@ -45,7 +45,7 @@ export function useStoredValues(stack: string): string[] | null {
     const add = (added: string[]) => isCurrent && setValues((known) => [...new Set([...(known ?? []), ...added])]);
     fetchValues(stack).then(
       (fetched) => add(Object.values(fetched)),
-      () => add([]), // managers of version 0.2.0 store no variables
+      () => add([]),
     );
     return () => void (isCurrent = false);
   }, [stack, stacks.value.get(stack)?.revision]);

@@ -1,9 +1,10 @@
 import { expect, test } from "vitest";
-import { type Volume, volumeHealth, localVolume, mergeVolumes, newestSnapshotTime, primaryState } from "./cluster";
+import { type Volume, volumeHealth, localVolume, mergeVolumes, newestSnapshotTime } from "./cluster";
 
 const data: Volume = {
   Name: "shop_data",
   Home: "db1",
+  HomeState: "ready",
   Nodes: [{ Name: "db1", State: "ready" }],
   Services: ["shop_db"],
   Wanted: 2,
@@ -20,7 +21,6 @@ test("the most important condition determines the status", () => {
   };
   const Aside = [{ Node: "db2", Name: "shop_data.before-2" }];
   const Trouble = "no node can hold a replica";
-  const Nodes = [{ Name: "db1", State: "down" }];
   expect(describeHealth({})).toBe("good replicated: ");
   expect(describeHealth({ Aside, Copies: data.Copies!.slice(1) })).toBe("busy replicating: 1 of 2 replicas");
   expect(describeHealth({ Aside, Trouble })).toBe(`busy degraded: ${Trouble}`);
@@ -29,7 +29,7 @@ test("the most important condition determines the status", () => {
   );
   const Losses = [{ At: "2026-01-01T00:02:00Z", Message: "resumed from a replica", Next: "" }];
   expect(describeHealth({ Trouble, Losses })).toBe("off data lost: resumed from a replica");
-  expect(describeHealth({ Trouble, Nodes })).toBe("off unavailable: primary node db1 is down");
+  expect(describeHealth({ Trouble, HomeState: "down" })).toBe("off unavailable: primary node db1 is down");
 });
 
 test("set-aside data is labeled as leftover, and the live volume is not", () => {
@@ -46,11 +46,4 @@ test("local volumes unknown to the managers are included", () => {
 test("the snapshot time is that of the newest replica", () => {
   expect(newestSnapshotTime(data)).toBe(Date.UTC(2026, 0, 1, 0, 1) / 1000);
   expect(newestSnapshotTime(localVolume("new", "db1"))).toBeUndefined();
-});
-
-test("the primary's state does not depend on the nodes that report the volume", () => {
-  const namesake = { Name: "db1", State: "down" };
-  expect(primaryState({ ...data, HomeState: "ready", Nodes: [namesake, ...data.Nodes] })).toBe("ready");
-  expect(primaryState({ ...data, HomeState: "ready", Nodes: [] })).toBe("ready");
-  expect(primaryState({ ...data, Nodes: [namesake] })).toBe("down");
 });

@@ -27,11 +27,11 @@ export interface Volume {
   Name: string;
   Home: string; // name of the primary node
   Nodes: { Name: string; State: string }[];
-  BackupEntry?: ComposeEntry | null; // null if it cannot have a backup schedule; managers before 0.7.0 omit it
+  BackupEntry?: ComposeEntry | null; // null if it cannot have a backup schedule
   Services: string[];
   AsideOf?: string; // the volume whose earlier data this is; set by `mergeVolumes`
   HomeID?: string; // node names are not unique
-  HomeState?: string; // older managers omit it
+  HomeState?: string; // unlike `Nodes`, it does not lag behind a move
   Size?: number;
   Wanted?: number; // desired number of replicas
   Copies?: Replica[];
@@ -72,11 +72,6 @@ export function newestSnapshotTime({ Copies = [] }: Volume): number | undefined 
   return times.length ? Math.max(...times) : undefined;
 }
 
-/** Returns the state of the primary's node. `Nodes` is only a fallback: it lags behind a move, and names can repeat. */
-export function primaryState({ Home, HomeState, Nodes }: Volume): string | undefined {
-  return Home ? (HomeState ?? Nodes.find(({ Name }) => Name === Home)?.State) : undefined;
-}
-
 export function volumeHealth(volume: Volume, findings: readonly Finding[]): Health {
   return applyFindings(describeVolumeState(volume), findings);
 }
@@ -84,7 +79,7 @@ export function volumeHealth(volume: Volume, findings: readonly Finding[]): Heal
 /** Labels the volume's state. The most important condition takes precedence. */
 function describeVolumeState(volume: Volume): Health {
   const { Home, Wanted = 0, Copies = [], AsideOf, Moving, Closed, Note, Trouble } = volume;
-  const state = primaryState(volume);
+  const state = volume.HomeState;
   const readyReplicas = Copies.filter(({ Taken }) => Taken).length;
   if (state && state !== "ready")
     return { tone: "off", label: "unavailable", reason: `primary node ${Home} is ${state}` };

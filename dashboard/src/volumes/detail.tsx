@@ -14,7 +14,7 @@ import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
 import { formatBytes } from "../ui/units";
 import { type Consumer, ConsumerList } from "../ui/consumer-list";
-import { type Replica, type Volume, primaryState, volumeHealth, toUnixSeconds } from "./cluster";
+import { type Replica, type Volume, volumeHealth, toUnixSeconds } from "./cluster";
 import { BackupDialog, MoveVolumeDialog } from "./dialogs";
 import { ScheduleBackupsButton } from "./schedule-dialog";
 import { VOLUMES_PATH } from "./use-volumes";
@@ -52,7 +52,7 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
     Closed,
     Losses = [],
   } = volume;
-  const isPrimaryReady = primaryState(volume) === "ready";
+  const isPrimaryReady = volume.HomeState === "ready";
   const close = (): void => {
     if (open === "backup") setBackupListKey((key) => key + 1);
     setOpen("");
