@@ -1,8 +1,4 @@
-"""Uploads a build context as the CLI of 0.2.0 does, which daemons still support.
-
-The daemon caches the directory between builds. The client sends a file listing, followed by only the contents that the daemon
-lacks.
-"""
+"""Sends a directory to a mirror (worker/builder/files/mirror.py): a listing, followed by only the contents that the mirror lacks."""
 
 from __future__ import annotations
 
@@ -11,17 +7,13 @@ import stat
 import struct
 import sys
 import time
-from collections.abc import Collection, Iterator, Mapping
-from socket import gethostname
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
-from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
-from cli.api.response import DaemonResponse
+from cli.api.errors import CliError
 from cli.build.directory import BuildContextDirectory
 from common.fs.local_files import archive_permissions, is_mtime_reliable, open_scanned_file
 from common.protocol.context_transfer import (
-    BUILD_PATH,
     ENTRY_HEADER,
     encode_transfer_chunk,
     encode_transfer_header,
@@ -77,32 +69,17 @@ class IncrementalBuildContext:
         self._paths.append(path)
         self._listing += encode_transfer_record(encode_file_listing_entry(name, mode, status, link, self._scan_time_ns))
 
-    def start_build(
-        self, client: DaemonClient, query: Mapping[str, Any], headers: Mapping[str, str]
-    ) -> DaemonResponse | None:
-        """Start the build, or return None if the daemon does not offer this user incremental contexts. Raises CliError."""
-        name = f"{self._directory.root} on {gethostname()}"
-        query = {**query, "folder": name.encode(errors="backslashreplace").decode()}
+    def sync(self, update: Callable[[bytes], Mapping[str, Any]]) -> str:
+        """Pass transfers to `update` until the mirror is complete, and return its identity."""
+        response = update(b"".join(self._encode_transfer(())))
+        if "wanted" in response:
+            response = update(b"".join(self._encode_transfer(response["wanted"])))
+        if "wanted" in response:  # a prune changed the mirror, so send everything
+            response = update(b"".join(self._encode_transfer(self._content_indexes)))
+        return str(response["identity"])
 
-        def send(numbers: Collection[int]) -> DaemonResponse:
-            return client.stream("POST", BUILD_PATH, query=query, body=self._request_body(numbers), headers=headers)
-
-        try:
-            return send(())
-        except ApiError as error:
-            if error.status in (403, 404):
-                return None
-            missing = _missing_indexes(error)
-        try:
-            return send(sorted(set(missing).intersection(self._content_indexes)))
-        except ApiError as error:
-            _missing_indexes(error)
-        return send(self._content_indexes)  # another build or a prune changed the cache, so send everything
-
-    def _request_body(self, indexes: Collection[int]) -> Iterator[bytes]:
-        yield encode_transfer_record(self._directory.read_dockerfile()) + encode_transfer_header(
-            bytes(self._listing), indexes
-        )
+    def _encode_transfer(self, indexes: Collection[int]) -> Iterator[bytes]:
+        yield encode_transfer_header(bytes(self._listing), indexes)
         for index in indexes:
             path = self._paths[index]
             try:
@@ -122,13 +99,6 @@ def encode_file_listing_entry(name: str, mode: int, status: os.stat_result, link
     stamp = _STAMP.pack(ctime, status.st_ino) if is_mtime_reliable(ctime, now) else os.urandom(_STAMP.size)
     header = ENTRY_HEADER.pack(mode, status.st_size, status.st_mtime_ns // _SECOND, device, stamp)
     return header + os.fsencode(f"{name}\0{link}")
-
-
-def _missing_indexes(error: ApiError) -> list[int]:
-    """Return the indexes of the files that the daemon requests in a 409 response. Re-raise any other error."""
-    if error.status != 409 or not isinstance(error.response_body, dict) or "Wanted" not in error.response_body:
-        raise error
-    return list(error.response_body["Wanted"])
 
 
 def _file_chunks(index: int, path: str) -> Iterator[bytes]:

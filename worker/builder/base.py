@@ -80,7 +80,6 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     * `is_classic`: follow Docker's classic builder instead of BuildKit. Every stage up to the target becomes an image,
       `cache_from` replaces the local cache and can match by history, and several COPY sources need a destination with a slash.
     * `collectible`: the build is for a service, so its image and any base images that it pulls may be deleted later.
-    * `is_for_service`: also set if the service has `build.tags`, whose images are not collectible.
     * `base_policy`: set for a service's build, which then reports its bases (base_images.py).
     * `shared_stages`: the stack and the service under which other managers find the stages (stage_images.py).
     """
@@ -103,7 +102,6 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     squash: bool = False
     is_classic: bool = False
     collectible: bool = False
-    is_for_service: bool = False
     base_policy: BasePolicy | None = None
     shared_stages: tuple[str, str] | None = None
     contexts: Mapping[str, BuildContext | str] = {}

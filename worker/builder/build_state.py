@@ -101,7 +101,6 @@ class RunningBuild:
     layer_pins: GcPinSet
     intermediates: IntermediateContainers | None = None
     confinement: BuildConfinement | None = None
-    replays_old_cache: bool = False  # see worker/builder/unchanged_image.py
     used_cache_mounts: set[str] = field(default_factory=set)
     pinned_snapshots: list[str] = field(default_factory=list)
     stages: dict[int, asyncio.Task[BuildStageResult]] = field(default_factory=dict)

@@ -54,7 +54,6 @@ from worker.builder.snapshot_store import BuildSnapshotStore
 from worker.builder.stage import run_stages
 from worker.builder.stage_images import StageImages
 from worker.builder.unattended import limit_if_unattended
-from worker.builder.unchanged_image import find_unchanged_image
 from worker.engine.spec.resources import validate_resource_limits
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
@@ -208,10 +207,6 @@ class LocalImageBuilder:
             await _apply_dockerignore(build)
             try:
                 async with self.guard_resources():
-                    if unchanged := await find_unchanged_image(build, progress):
-                        for name in names:
-                            self._images.tag(unchanged, name, collectible=request.collectible)
-                        return unchanged.id
                     await run_stages(build, lambda stage: self._save_stage_image(build, stage, max_time))
                     stored = await self._export(build, build.stages[plan.target.number].result(), names, max_time)
             finally:

@@ -61,9 +61,6 @@ class CacheFromImages:
             return self._by_key.get(key, [])
         return [match for match in same_text if match.key == key or not (match.key or step.needs_buildkit)]
 
-    def list_chains_without_key(self) -> list[str]:
-        return [step.chain for step in self._by_key.get("", [])]
-
 
 def _list_steps(image: StoredImage) -> Iterator[ImageStep]:
     """Pair the history with the layers. The lowest layers have no entries if the base image had no history."""

@@ -95,8 +95,7 @@ class _CopyStep:
         ]  # fmt: skip
         return StepIdentity(
             kind="copy",
-            inputs=(inputs,),
-            added_inputs=([is_url(text) for text in self._sources],),
+            inputs=(inputs, [is_url(text) for text in self._sources]),
             history=self._history_line(summary),
             needs_buildkit=instr.unpack is not None,
         )
@@ -106,8 +105,6 @@ class _CopyStep:
         checksum = self._stage.state.expand(self._instruction.checksum)
         url, *others = self._sources
         if not checksum or others or not is_url(url) or _parse_git_source(url, "", keep_git=False):
-            return None
-        if self._stage.build.replays_old_cache:
             return None
         return {"digest": build_step_cache_key("download", "", url, checksum), "kind": "file", "count": 1}
 

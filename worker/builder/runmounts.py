@@ -70,7 +70,7 @@ class RunStepMounts:
 
     def _covers_directory(self, spec: RunMount) -> bool:
         """Return whether the mounted directory's own mode and owner are inputs. Clients do not send those of a context's root."""
-        return bool(spec.source.strip("./")) and not self._stage.build.replays_old_cache
+        return bool(spec.source.strip("./"))
 
     async def _digest(self, spec: RunMount, reporter: BuildStepReporter) -> str:
         build = self._stage.build

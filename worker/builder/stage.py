@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from common.errors import NotFound, ShoalError
+from common.errors import ShoalError
 from common.model.container import ContainerConfig
 from worker.builder import copystep, runstep
 from worker.builder.base import BuildContext, BuildFailed, BuildStep
@@ -178,10 +178,6 @@ class BuildStageRunner:
 
         A result must have the step's key, and lie on the same files, because a repeated RUN can produce other files.
         """
-        if self.build.replays_old_cache:
-            self._replay_step(reporter, step)
-            return
-
         components = self.build.components
         self._step_key = build_step_cache_key(step.kind, self._step_key, *step.key_parts)
         key = self.build.cache_key("step", self.identity, self._step_key)
@@ -197,17 +193,6 @@ class BuildStageRunner:
             else:
                 snapshot = await execute(commit)
         self.append_history(step.history, snapshot)
-
-    def _replay_step(self, reporter: BuildStepReporter, step: StepIdentity) -> None:
-        snapshots = self.build.components.snapshots
-        key = self.build.cache_key(step.kind, self.identity, *step.inputs)
-        snapshot = snapshots.find(key)
-        for chain in self._cache_from.list_chains_without_key():
-            snapshot = snapshot or snapshots.find(self.build.cache_key("imported", key, chain))
-        if snapshot is None:
-            raise NotFound("the step is not in the previous release's cache")
-        reporter.report_cached()
-        self.append_history(step.history, self.build.pin_snapshot(snapshots.record_hit(snapshot)))
 
     def _can_use_cache(self, matches: list[ImageStep]) -> bool:
         """Return whether the local cache may be used for a step that has these matches in --cache-from images."""

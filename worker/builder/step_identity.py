@@ -11,18 +11,15 @@ _KEY_VERSION = 2  # increment it to discard all cached and importable results
 class StepIdentity:
     """Holds everything that determines a step's result, apart from the preceding steps. Inputs must be JSON-serializable.
 
-    - `inputs`: those that the keys of 0.6.0 covered, which worker/builder/unchanged_image.py looks up.
-    - `added_inputs`: all others.
     - `history`: the line in the image's history.
     - `needs_buildkit`: the step uses syntax that the classic builder lacks, and that `history` does not show.
     """
 
     kind: str
     inputs: tuple[object, ...]
-    added_inputs: tuple[object, ...] = ()
     history: str
     needs_buildkit: bool = False
 
     @property
     def key_parts(self) -> tuple[object, ...]:
-        return (_KEY_VERSION, *self.inputs, *self.added_inputs)
+        return (_KEY_VERSION, *self.inputs)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from common.protocol.context_transfer import encode_transfer_header, encode_transfer_record
+from common.protocol.context_transfer import encode_transfer_record
 from tests.harness.builds import BuildClient
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
@@ -112,7 +112,7 @@ def test_cached_context_supports_concurrent_builds_and_prune(shoald: Daemon, bui
 
 def test_rejected_transfer_leaves_no_cached_context(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "body").write_bytes(encode_transfer_record(b"FROM scratch") + b"\0\0\0\x09")
-    assert "complete" in shoald.curl("/shoal/v1/build?folder=refused", "--data-binary", f"@{tmp_path}/body")
+    assert "complete" in shoald.curl("/shoal/v1/content/build?tree=refused", "--data-binary", f"@{tmp_path}/body")
     until(
         lambda: "refused" not in str(shoald.call_api("/system/df", type="build-cache")["BuildCache"]),
         "the cached context is removed",
@@ -198,17 +198,12 @@ def test_repeated_context_archive_builds_correctly(shoald: Daemon, size: int) ->
 @pytest.mark.parametrize(
     ("query", "body", "message"),
     [
-        ("", b"", "missing required parameter 'folder'"),
-        ("?folder=x", b"\0\0\0\x09FROM", "unexpected end of the request body while reading Dockerfile"),
+        ("", b"", "missing required parameter 'tree'"),
+        ("?tree=x", b"\0\0\0\x09FROM", "unexpected end of the request body while reading Dockerfile"),
         (
-            "?folder=x",
+            "?tree=x",
             encode_transfer_record(b"FROM scratch") + b"\0\0\0\x09",
             "closed the file transfer before it was complete",
-        ),
-        (
-            "?folder=x",
-            encode_transfer_record(b"FROM scratch") + encode_transfer_header(encode_transfer_record(b"?"), ()),
-            "invalid file listing from the client",
         ),
     ],
 )
@@ -216,6 +211,8 @@ def test_malformed_context_listing_is_rejected(
     shoald: Daemon, tmp_path: Path, query: str, body: bytes, message: str
 ) -> None:
     (tmp_path / "body").write_bytes(body)
-    response = shoald.curl(f"/shoal/v1/build{query}", "--data-binary", f"@{tmp_path}/body", "-w", "%{http_code}")
+    response = shoald.curl(
+        f"/shoal/v1/content/build{query}", "--data-binary", f"@{tmp_path}/body", "-w", "%{http_code}"
+    )
     assert message in response
     assert response.endswith("400")

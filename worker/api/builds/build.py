@@ -25,7 +25,6 @@ from common.errors import InvalidArgument, ShoalError, Unsupported
 from common.fs.gitsource import parse_git_url
 from common.model.container import Resources
 from common.model.shared import Ulimit
-from common.protocol import context_transfer
 from common.protocol.content_transfer import (
     BUILD_FROM_CONTENT_PATH,
     MAIN_CONTEXT_DIRECTORY,
@@ -84,7 +83,7 @@ _IGNORED_PARAMETERS = ("version", "session", "buildid", "isolation")
 _KNOWN_PARAMETERS = {
     "dockerfile", "t", "extrahosts", "remote", "q", "nocache", "nocachefilter", "cachefrom", "pull", "cpusetcpus", "cpusetmems",
     "buildargs", "collectible", "shmsize", "squash", "labels", "networkmode", "platform", "target", "outputs", "ulimits",
-    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", "stack", "tree", "partial", "stages", "bases",
+    "cgroupparent", "securityopt", "contexts", "ssh", "rm", "forcerm", "stack", "tree", "partial", "stages", "bases",
     *_RESOURCE_PARAMETERS, *_IGNORED_PARAMETERS,
 }  # fmt: skip
 
@@ -120,7 +119,6 @@ def routes(
     handlers = _BuildEndpoints(events, images, containers, builder, buildkit, access)
     return [
         web.post("/build", handlers.build),
-        web.post(context_transfer.BUILD_PATH, handlers.build_from_listing),
         web.post(BUILD_FROM_CONTENT_PATH, handlers.build_from_content),
         web.post("/build/cancel", handlers.cancel),
         web.post("/build/prune", handlers.prune),
@@ -152,15 +150,6 @@ class _BuildEndpoints:
 
     async def build_from_content(self, request: web.Request) -> web.StreamResponse:
         return await self._stream_build(request, self._load_from_content)
-
-    async def build_from_listing(self, request: web.Request) -> web.StreamResponse:
-        """Build from a cached mirror, for clients up to 0.2.0. A 409 response lists the files that the client must upload."""
-        from worker.builder.mirrors import ContextFilesMissing
-
-        try:
-            return await self._stream_build(request, self._load_from_listing)
-        except ContextFilesMissing as error:
-            return http.json_response({"message": error.message, "Wanted": error.file_indexes}, error.status)
 
     async def _stream_build(self, request: web.Request, load: ContextLoader) -> web.StreamResponse:
         spec = _parse_build_request(request)
@@ -295,23 +284,6 @@ class _BuildEndpoints:
         if receiver.stack and (service := request.query.get("stages")):
             spec = msgspec.structs.replace(spec, shared_stages=(receiver.stack, service))
         return msgspec.structs.replace(spec, dockerfile=text, contexts=named), context
-
-    async def _load_from_listing(
-        self, request: web.Request, spec: BuildRequest, resources: _LoadResources
-    ) -> LoadedBuild:
-        """Update the mirrored directory from the request and use it as the context. Raises an error that lists any missing files."""
-        from worker.builder.contexts import split_leading_dockerfile
-        from worker.builder.mirrors import update_context_mirror
-
-        if not (name := request.query.get("folder")):
-            raise InvalidArgument("missing required parameter 'folder'")
-        if resources.confinement:
-            name = resources.confinement.scope_upload_name(name)
-        text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
-        mirror = await resources.stack.enter_async_context(self.builder.persistent_workspace(name))
-        return msgspec.structs.replace(spec, dockerfile=text), await update_context_mirror(
-            resources.helpers, mirror, "shoal", transfer
-        )
 
     async def _load_from_request(
         self, request: web.Request, spec: BuildRequest, resources: _LoadResources
@@ -479,7 +451,6 @@ def _parse_build_request(request: web.Request) -> BuildRequest:
         shm_size=http.query_int(request, "shmsize") or 0,
         squash=http.query_bool(request, "squash"),
         collectible=http.query_bool(request, "collectible"),
-        is_for_service="collectible" in query,  # only the builds of services send it, even if it is false
         base_policy=_parse_base_policy(request),
     )
 
@@ -487,7 +458,7 @@ def _parse_build_request(request: web.Request) -> BuildRequest:
 def _parse_base_policy(request: web.Request) -> BasePolicy | None:
     if text := request.query.get("bases"):
         return parse_json(text, BasePolicy)
-    # Clients up to 0.7.0 do not report whether the service has data.
+    # Clients up to 0.7.0 do not report whether the service has data, and a newer base could be unable to read it.
     return BasePolicy(mode=BaseMode.LOCAL) if "collectible" in request.query else None
 
 

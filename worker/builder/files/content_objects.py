@@ -6,7 +6,7 @@ Creating a file costs more than writing a few kilobytes, so small contents share
     objects/<SHA-256>   a pack: record(table), then the contents. The table has their digests and sizes, and its hash names the pack
 
 A file is renamed into place when it is complete, and never changes. Removing a content from a pack writes the others to a new pack.
-A crash may lose contents, which the client then sends again. Versions up to 0.7.0 delete a pack as an object that no tree uses.
+A crash may lose contents, which the client then sends again.
 """
 
 from __future__ import annotations

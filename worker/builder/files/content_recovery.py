@@ -21,7 +21,7 @@ def recover_content(job: RecoverContentJob, chunks: Iterator[bytes]) -> str:
     requested = _read_request(TarByteReader(chunks))
     sizes = {size for size, _ in requested}
     missing = {prefix for _, prefix in requested}
-    store = ContentStore(Path(job["store"]), job.get("max_packed_size", 0))
+    store = ContentStore(Path(job["store"]), job["max_packed_size"])
     store.add_files(_find_files(job, sizes, missing))
     return base64.b64encode(encode_bitmap([prefix in missing for _, prefix in requested])).decode()
 

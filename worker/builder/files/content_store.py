@@ -157,7 +157,7 @@ def find_missing(job: FindMissingContentJob, chunks: Iterator[bytes]) -> str:
 
 def receive_tree(job: ReceiveTreeJob, chunks: Iterator[bytes]) -> None:
     source = TarByteReader(decompress(read_magic(chunks), chunks))
-    store = ContentStore(Path(job["store"]), job.get("max_packed_size", 0))
+    store = ContentStore(Path(job["store"]), job["max_packed_size"])
     store.receive(job["tree"], source, job["max_bytes"])
 
 

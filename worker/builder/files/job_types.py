@@ -99,7 +99,7 @@ class RecoverContentJob(TypedDict):
     store: str
     roots: list[str]
     max_bytes: int
-    max_packed_size: NotRequired[int]  # omitted by daemons up to 0.7.0, which cannot read packs
+    max_packed_size: int
 
 
 class ReceiveTreeJob(TypedDict):
@@ -107,7 +107,7 @@ class ReceiveTreeJob(TypedDict):
     store: str
     tree: str
     max_bytes: int
-    max_packed_size: NotRequired[int]  # omitted by daemons up to 0.7.0, which cannot read packs
+    max_packed_size: int
 
 
 class CheckOutTreeJob(TypedDict):

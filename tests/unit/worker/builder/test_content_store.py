@@ -343,9 +343,9 @@ def test_one_upload_repairs_damaged_packs(
 
 
 @pytest.mark.needs("root")
-def test_store_of_a_daemon_without_packs_keeps_its_layout_and_stays_usable(small: Transfer) -> None:
+def test_store_without_packs_stays_usable(small: Transfer) -> None:
     options = small.job_options
-    small.job_options = {}
+    small.job_options = {"max_packed_size": 0}
     small.send()
     digests = {hashlib.sha256(path.read_bytes()).digest()[:DIGEST_SIZE] for path in small.source.glob("small-*")}
     assert {path.name for path in small.objects()} == {digest.hex() for digest in digests}

@@ -1,4 +1,4 @@
-"""Tests incremental context sync for `shoal build`.
+"""Tests the incremental sync of a build context into a mirror.
 
 After any change, the daemon's mirror must match an unpacked archive of the directory.
 """
@@ -9,14 +9,13 @@ import random
 import shutil
 import stat
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from cli.api.errors import ApiError
 from cli.build.directory import TAR_END, BuildContextDirectory
 from common.errors import InvalidArgument
 from common.fs.local_files import is_mtime_reliable
@@ -30,7 +29,7 @@ from worker.images.tar.extractor import TarExtractOptions
 
 
 class FakeDaemon:
-    """Emulates the sync endpoint. `request_sizes` holds the size of each request, and `on_conflict` is called before each 409 response."""
+    """Holds a mirror. `request_sizes` holds the size of each transfer, and `on_conflict` is called whenever one lacks contents."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
@@ -39,19 +38,17 @@ class FakeDaemon:
         self.on_conflict: Callable[[], object] = lambda: None
         self.cut = 0  # bytes dropped from the end of a content transfer
 
-    def stream(self, *_: str, body: Iterable[bytes], **__: Any) -> str:
-        data = b"".join(body)
+    def update(self, data: bytes) -> Mapping[str, Any]:
         self.request_sizes.append(len(data))
-        transfer = data[4 + int.from_bytes(data[:4], "big") : len(data) - self.cut * (len(self.request_sizes) > 1)]
+        transfer = data[: len(data) - self.cut * (len(self.request_sizes) > 1)]
         response = mirror.update({"folder": str(self.directory), "client": "shoal", "now": 0}, iter([transfer]))
         if "wanted" in response:
             self.on_conflict()
-            raise ApiError(409, "lacking", response_body={"Wanted": response["wanted"]})
-        return str(response["identity"])
+        return response
 
-    def sync_from(self, source: Path) -> Any:
+    def sync_from(self, source: Path) -> str:
         self.request_sizes = []
-        return IncrementalBuildContext(BuildContextDirectory(str(source))).start_build(self, {}, {})  # type: ignore[arg-type]
+        return IncrementalBuildContext(BuildContextDirectory(str(source))).sync(self.update)
 
 
 @pytest.fixture
@@ -180,7 +177,7 @@ def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: Fa
 
     _wait_for_ctime_tick(source)
     first_client = IncrementalBuildContext(BuildContextDirectory(str(source)))
-    first_client.start_build(daemon, {}, {})  # type: ignore[arg-type]
+    first_client.sync(daemon.update)
     other = shutil.copytree(source, source.with_name("other"))
     (other / "d/two").write_text("x" * 5000)
     with pytest.MonkeyPatch.context() as patch:
@@ -188,7 +185,7 @@ def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: Fa
         with pytest.raises((InvalidArgument, OSError), match=r"before it was complete|full"):
             daemon.sync_from(other)
     assert not [*daemon.directory.iterdir()]
-    first_client.start_build(daemon, {}, {})  # type: ignore[arg-type]
+    first_client.sync(daemon.update)
     assert _describe_tree(daemon.files) == _describe_tree(source)
 
 
@@ -215,11 +212,3 @@ def test_timestamp_is_trusted_only_after_its_clock_tick_has_passed() -> None:
     assert is_mtime_reliable(5 * second + 1, 6 * second)
     assert not is_mtime_reliable(5 * second, 6 * second)
     assert is_mtime_reliable(5 * second, 8 * second)
-
-
-def test_sync_returns_none_if_daemon_lacks_the_endpoint(source: Path) -> None:
-    class Older:
-        def stream(self, *_: str, **__: Any) -> None:
-            raise ApiError(404, "page not found")
-
-    assert IncrementalBuildContext(BuildContextDirectory(str(source))).start_build(Older(), {}, {}) is None  # type: ignore[arg-type]
