@@ -1,7 +1,7 @@
 """Removes a container's output and the command lines of its hooks from an error, because they can contain any credential.
 
 Workers append them to a few fixed phrases (worker/agent/tasks/rules.py, worker/engine/lifecycle/commands.py), and managers embed
-those errors in other messages. Matching the phrases also covers stored errors, and the workers of earlier releases.
+those errors in other messages. Matching the phrases also covers stored errors.
 """
 
 from __future__ import annotations

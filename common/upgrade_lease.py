@@ -1,6 +1,6 @@
 """Defines the cluster labels with which one client at a time may restart nodes.
 
-They are labels so that managers of an earlier release store them too. Times are by a manager's clock.
+Times are by a manager's clock.
 """
 
 from __future__ import annotations

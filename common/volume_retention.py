@@ -16,7 +16,7 @@ to the volume. One of another project counts even with --remove-orphans. It also
 are attached to the current slots of the enabled services, on each slot's latest node. Orphans keep theirs even with --remove-orphans.
 If the files fail to load, so does the command.
 
-**Without files**, as from older clients, the deployed stack's named volumes and all of its anonymous ones are deleted. In both cases,
+**Without files**, the deployed stack's named volumes and all of its anonymous ones are deleted. In both cases,
 external volumes, project paths and volumes that a remaining service needs stay.
 
 **Removing a preview** deletes every volume that its tasks created: named, anonymous, project paths, and the copies that moves left.

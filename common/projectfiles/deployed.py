@@ -49,7 +49,7 @@ class DeployedPaths(NamedTuple):
     - `outdated_manager`: the name of a manager that does not support project paths, if any.
     - `commit`: that of the current revision.
     - `clean_directory`: where the last deploy ran, if no revision had uncommitted changes. It is "" for a followed repository.
-    - `histories`: the paths that each volume has had. Managers before 0.6.0 report none.
+    - `histories`: the paths that each volume has had.
     """
 
     project: Sections = {}
@@ -66,7 +66,7 @@ class DeployedPaths(NamedTuple):
 
     @classmethod
     def from_json(cls, body: DeployedPathsJson) -> DeployedPaths:
-        commit = body.get("Commit", "")
+        commit = body["Commit"]
         return cls(
             body["Project"],
             body["Volumes"],
@@ -74,11 +74,11 @@ class DeployedPaths(NamedTuple):
             body["HostPaths"],
             body["OutdatedManager"],
             body["Unplaced"],
-            [DataMount(*mount) for mount in body.get("FormerMounts", ())],  # 0.2.0 omits it
-            {path: DeployedContent(*content) for path, content in body.get("FormerContents", {}).items()},
+            [DataMount(*mount) for mount in body["FormerMounts"]],
+            {path: DeployedContent(*content) for path, content in body["FormerContents"].items()},
             commit if commit.isalnum() else "",  # it becomes an argument of git
-            body.get("CleanDirectory"),
-            {stored: PathHistory(*history) for stored, history in body.get("Histories", {}).items()},
+            body["CleanDirectory"],
+            {stored: PathHistory(*history) for stored, history in body["Histories"].items()},
         )
 
     def to_json(self) -> DeployedPathsJson:

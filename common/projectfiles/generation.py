@@ -12,7 +12,7 @@ from typing import NamedTuple
 from common.compose.errors import ComposeError
 from common.fs.git_lfs import USUAL_POINTER_SIZES, is_lfs_pointer
 from common.fs.local_git import GitError
-from common.project_paths import CONTENT_NAME, DATA, FILES, SEED, display_path, files_repository
+from common.project_paths import CONTENT_NAME, DATA, SEED, display_path, files_repository
 from common.projectfiles.checkout import PathCheckout
 from common.projectfiles.comparison import (
     CheckFiles,
@@ -264,7 +264,7 @@ class GenerationPlanner:
         return comparison
 
     def _request_comparison(self, source: PathSource, files: NextFiles) -> Comparison:
-        comparison = compare_files(
+        return compare_files(
             self.check,
             files,
             volume=source.volume,
@@ -272,9 +272,6 @@ class GenerationPlanner:
             image=source.deployed.image,
             policy=source.policy,
         )
-        if source.policy == FILES and not comparison.is_complete:  # version 0.2.0 compares without the policy
-            return Comparison()
-        return comparison
 
     def _add_delivery(self, source: PathSource, files: NextFiles, combined_digest: str) -> str:
         uploaded = self._image_name(source, files.digest)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from common.projectfiles.comparison import CheckFiles
 
-UNKNOWN = ""  # also if the node is unreachable, or runs a version before 0.6.0
+UNKNOWN = ""  # also if the node is unreachable
 WRITTEN = "written"  # the application has created, changed or deleted a file
 DELIVERED = "delivered"  # all files are as a deploy delivered them, but Git cannot restore all of them
 TRACKED = "tracked"  # all files, if there are any, are tracked and unchanged

@@ -17,7 +17,7 @@ from common.protocol import wire
 from worker.agent.connection import CurrentConnection
 
 EVACUATION_TIMEOUT = 90.0  # seconds
-RESPONSE_TIMEOUT = 10.0  # seconds; covers an election. Managers without a quorum, or of version 0.3.0, never respond
+RESPONSE_TIMEOUT = 10.0  # seconds; covers an election. Managers without a quorum never respond
 _RESEND_INTERVAL = 1.0  # seconds
 _POLL_INTERVAL = 0.25  # seconds
 

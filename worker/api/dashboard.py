@@ -69,4 +69,5 @@ async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient
         response.headers[ERROR_CODE_HEADER] = error.code
         return response
     deployment = replace(deployment, author=caller.current_caller().name)
-    return http.json_response({"deployment": deployment, "revision": file.revision if "Editable" in stored else 0})
+    # The dashboard of 0.8.0 requires the revision.
+    return http.json_response({"deployment": deployment, "revision": file.revision})

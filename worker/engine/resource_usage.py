@@ -51,14 +51,14 @@ class StandaloneContainerCounts(msgspec.Struct, frozen=True, array_like=True):
 class UsageSample(msgspec.Struct, frozen=True):
     """Holds one usage sample of a node, with `tasks` by task ID and `web` by service name.
 
-    `at` is in seconds on the node's monotonic clock. Earlier releases omit `disk`, `standalone` and `web`.
+    `at` is in seconds on the node's monotonic clock.
     """
 
     at: float
     node: UsageCounters
     tasks: dict[str, UsageCounters]
     disk: DiskSpace | None = None
-    standalone: StandaloneContainerCounts | None = msgspec.field(name="others", default=None)
+    standalone: StandaloneContainerCounts = msgspec.field(name="others", default=StandaloneContainerCounts(0, 0))
     web: dict[str, HttpStats] = {}
 
 

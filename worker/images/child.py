@@ -1,8 +1,7 @@
 """Runs one file system job for the daemon: `python -m worker.images.child '<job as JSON>'`.
 
 The result is one JSON line on stdout: {"ok": …} or {"error": code, "message": …}. The "get" and "export" jobs then write a tar stream.
-That stream and the input of "put" are framed (worker/images/frames.py) only if the job sets "frames". After an upgrade, the old daemon
-runs this file until it restarts, and it does not support frames.
+That stream is framed (worker/images/frames.py). So is the input of "put", if the job sets "frames".
 
 At worst, a malicious archive crashes this process. The process dies with the daemon.
 """
@@ -153,7 +152,7 @@ def _run(job: FileJob | StreamingFileJob) -> None:
         _send_response({"ok": head})
         framer = SparseFrameEncoder()
         for chunk in chunks:
-            _write(framer.encode(chunk) if job.get("frames") else chunk)
+            _write(framer.encode(chunk))
         _write(framer.flush())
     else:
         _send_response({"ok": _JOBS[job["do"]](job)})

@@ -77,7 +77,7 @@ async def _run(job: FileJob, source: JobInput) -> Any:
 @asynccontextmanager
 async def stream_subprocess_job(job: StreamingFileJob) -> AsyncIterator[tuple[Any, AsyncGenerator[bytes, None]]]:
     """Start a job whose result is followed by a stream, and yield (result, chunks). Exiting early kills the child."""
-    process = await _start({**job, "frames": True}, None)
+    process = await _start({**job, "frames": True}, None)  # a child of 0.8.0 requires the key
     try:
         yield await _read_result(process), _read_output(process)
     finally:

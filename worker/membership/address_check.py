@@ -112,7 +112,6 @@ async def is_clone_running_at(address: str, identity: NodeIdentity, daemon_token
     """Return whether a manager at host:port has this node's ID, but was started by another daemon.
 
     The node ID alone proves nothing: a NAT may loop the connection back, or the address may return to this host during the probe.
-    Managers before 0.7.0 send no token, and are never this daemon's.
     """
     context = pinned_roots_tls_context(identity.roots)  # a clone's own certificate may have expired
     if await fetch_manager_node_id(address, context) != identity.node_id:

@@ -22,9 +22,7 @@ async def fetch_image_needs(manager: LocalManagerClient, query: ReferenceQuery) 
     if not query.candidates:
         return {}
     response = await _send_query(manager, msgspec.structs.replace(query, with_image_needs=True))
-    needs = msgspec.json.decode(response, type=dict[str, str] | list[str])
-    if isinstance(needs, list):  # the manager is older than 0.7.0
-        return dict.fromkeys(needs, ImageNeed.UNKNOWN)
+    needs = msgspec.json.decode(response, type=dict[str, str])
     known = {need.value: need for need in ImageNeed}
     return {name: known.get(need, ImageNeed.UNKNOWN) for name, need in needs.items()}
 

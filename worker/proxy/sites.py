@@ -41,7 +41,7 @@ def build_proxy_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[ProxySite, 
     """Group routes into sites. Services share a route only if all set a weight; otherwise a closed or the first unweighted one wins."""
     pools: defaultdict[str, list[ServiceBackendPool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
-        for route in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
+        for route in normalize_routes(endpoint.web):  # an invalid hostname would corrupt HAProxy's map files
             pools[route.host_path].append(ServiceBackendPool(endpoint.service_id, route))
     return tuple(ProxySite(_backend_name(key), _select_pools(pools[key])) for key in sorted(pools))
 

@@ -63,7 +63,7 @@ class ProjectMountPreparer:
         self._volumes = volumes
         self._synced_mounts = synced_mounts
         self._splitter = ProjectVolumeSplitter(volumes)
-        self._generations: dict[str, FilesGeneration] = {}  # by volume. Managers of version 0.2.0 send none
+        self._generations: dict[str, FilesGeneration] = {}  # by volume
 
     def adopt_generations(self, task: Task) -> None:
         for volume in project_volume_mounts(task.spec):

@@ -82,7 +82,7 @@ class PreviewAccess:
     async def renew_and_confine(self, stack: str) -> AsyncIterator[tuple[str, str]]:
         """Confine the build of a preview. Yield its ID and its group's. Raises ShoalError."""
         preview = await self._register(stack)
-        group_id = preview.get("GroupID", preview["ID"])  # with a 0.6.0 leader, each preview has its own cache
+        group_id = preview["GroupID"]
         with self.build_data.track_request(preview["ID"]), self.build_data.track_request(group_id):
             async with self.confine(stack):
                 yield preview["ID"], group_id

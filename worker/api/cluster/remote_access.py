@@ -8,7 +8,7 @@ import msgspec
 from aiohttp import web
 
 from common.api import http
-from common.errors import NotFound, ShoalError
+from common.errors import ShoalError
 from common.model.base import Spec
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
 from common.protocol import node_access
@@ -17,7 +17,7 @@ from common.responses.nodes import AddressJson
 from common.responses.users import ListenerState, ManagerListenerJson, RemoteAccessJson
 from worker.api.cluster.address import ADDRESS_PATH
 from worker.api.cluster.connect_commands import format_connect_commands
-from worker.api.tunnel.pool import NodeTunnelPool, TunnelNotServed
+from worker.api.tunnel.pool import NodeTunnelPool
 from worker.membership.manager_api import LocalManagerClient
 
 _MANAGER_QUERY_TIMEOUT = 3.0  # seconds
@@ -89,8 +89,6 @@ def _expected_url(node: dict[str, Any], port: int) -> str:
 
 def classify_listener(report: AddressJson | ShoalError, enabled_port: int) -> tuple[ListenerState, str]:
     """Return a manager's state and its reason. `enabled_port` is 0 if the cluster's TCP API is disabled."""
-    if isinstance(report, NotFound) and not isinstance(report, TunnelNotServed):
-        return "unknown", "this manager runs an older release: run `shoal cluster upgrade`"
     if isinstance(report, ShoalError):
         return "unknown", report.message
 

@@ -57,7 +57,7 @@ def routes(runtime: ConmonRuntime, containers: ContainerManager) -> list[web.Rou
         pattern = query_pattern(request, "grep")
         chunks = _stream_logs(runtime, container, log_format, query_bool(request, "follow"), pattern, *bounds)
         content_type = stream_content_type(request, multiplexed=log_format.multiplexed)
-        # An earlier release ignores `grep`, which clients detect by the missing header.
+        # Without the header, clients assume that `grep` was ignored.
         return await stream_response(
             request, chunks, content_type, headers={"Shoal-Filtered": "1"} if pattern else None
         )

@@ -184,13 +184,6 @@ def _encode_error(message: str, problems: Sequence[FileProblem] = ()) -> bytes:
     return msgspec.json.encode({"error": InvalidArgument.code, "message": message, "problems": problems})
 
 
-def _run_job(job: ReadComposeJob, deployed: Collection[str], stored: Mapping[str, Any]) -> Deployment:
-    path = job["path"].lstrip("/")
-    if job.get("with_paths"):
-        raise InvalidArgument("the leader's node is being upgraded: the commit is deployed once shoald has restarted")
-    return read_compose_project(path, job["stack"], deployed, stored)
-
-
 def main() -> int:
     job: ReadComposeJob = accept_job()
     resource.setrlimit(resource.RLIMIT_AS, (job["memory"], job["memory"]))
@@ -199,7 +192,8 @@ def main() -> int:
     try:
         deployed = json.loads(sys.stdin.buffer.readline() or b"[]")
         stored = json.loads(sys.stdin.buffer.readline() or b"{}")
-        result = msgspec.json.encode({"ok": _run_job(job, deployed, stored)})
+        deployment = read_compose_project(job["path"].lstrip("/"), job["stack"], deployed, stored)
+        result = msgspec.json.encode({"ok": deployment})
     except InvalidFile as error:
         result = _encode_error(error.message, error.problems)
     except InvalidArgument as error:

@@ -81,9 +81,7 @@ def _unchecked_nodes_finding(error: ShoalError | TimeoutError) -> DoctorFinding:
     if isinstance(error, TimeoutError):
         error = Unavailable(f"timed out after {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
     level = UNKNOWN
-    if isinstance(error, NotFound):
-        text, step = "only this node was checked: its manager runs an older version of Shoal", "upgrade the managers"
-    elif isinstance(error, Forbidden):
+    if isinstance(error, Forbidden | NotFound):
         text, step = f"only this node was checked: {error.message}", "run `shoal doctor` on a manager"
     else:
         text, step = (

@@ -40,12 +40,12 @@ def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteD
 
 def add_container_findings(impact: NodeStopImpact, result: object) -> NodeStopImpact:
     """Add findings about standalone containers. `result` is the node's UsageSample, or the ShoalError from requesting it."""
-    counts = None if isinstance(result, ShoalError) else msgspec.convert(result, UsageSample).standalone
-    if counts is None:
-        reason = result.message if isinstance(result, ShoalError) else "the node runs an older version of Shoal"
-        text = f"cannot list the node's standalone containers: {reason}"
+    if isinstance(result, ShoalError):
+        text = f"cannot list the node's standalone containers: {result.message}"
         finding = DoctorFinding(level=UNKNOWN, topic="containers", text=text, next="run `docker ps` on that node")
         return replace(impact, findings=[*impact.findings, finding])
+
+    counts = msgspec.convert(result, UsageSample).standalone
     impact = replace(impact, restart_on_boot=counts.running - counts.non_restarting)
     if not counts.non_restarting:
         return impact

@@ -26,7 +26,7 @@ LocalConnector = Callable[[], AbstractAsyncContextManager[TunnelStream]]
 
 
 class TunnelNotServed(NotFound):
-    """Reports that the node runs an earlier release or does not serve other nodes."""
+    """Reports that the node is down, or does not serve the request to other nodes."""
 
 
 class _Connection(NamedTuple):
@@ -145,10 +145,6 @@ class NodeTunnelPool:
         except BaseException as error:
             await session.close()
             if isinstance(error, aiohttp.WSServerHandshakeError):
-                if error.status == 404:
-                    raise TunnelNotServed(
-                        f"node {node.host} runs an older version of Shoal", ("node", node.node_id)
-                    ) from None
                 raise Unavailable(f"node {node.host} rejected the connection (status {error.status})") from None
             if isinstance(error, aiohttp.ClientError | OSError):
                 raise Unavailable(

@@ -49,7 +49,6 @@ _STRIPPED_HEADERS = {
 }
 _INSPECT_ENDPOINT, _EXEC_ENDPOINT = "GET /containers/{id}/json", "POST /containers/{id}/exec"
 _REDACTED_ENDPOINTS = (_INSPECT_ENDPOINT, "GET /containers/{id}/top")
-_UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # a node's response to an unknown endpoint
 
 
 class _CachedLocation(NamedTuple):
@@ -165,7 +164,7 @@ class RemoteContainerProxy:
         try:
             async with self._pool.connect(location) as stream, abort_on_disconnect(request.get_extra_info("socket")):
                 await _send_request(request, _build_request_head(request, endpoint, location), stream)
-                response, is_complete = await _read_response_start(stream, endpoint, location.host)
+                response, is_complete = await _read_response_start(stream, endpoint)
                 client = take_over_connection(request)
                 if endpoint == _EXEC_ENDPOINT:
                     self._cache_exec_location(response, location)
@@ -193,18 +192,15 @@ class RemoteContainerProxy:
                 self._exec_locations.popitem(last=False)
 
 
-async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -> tuple[bytes, bool]:
-    """Return the start of the response and whether it is complete. Raises TunnelNotServed."""
+async def _read_response_start(stream: TunnelStream, endpoint: str) -> tuple[bytes, bool]:
+    """Return the start of the response and whether it is complete."""
     if has_route_flag(endpoint, DUPLEX):
         return b"", False  # the client may send before it receives anything
     response = await stream.read()
-    is_missing = response.startswith(b"HTTP/1.1 404")
-    if not (is_missing or endpoint == _EXEC_ENDPOINT):
+    if endpoint != _EXEC_ENDPOINT:
         return response, not response
     while chunk := await stream.read():
         response += chunk
-    if is_missing and _UNKNOWN_ENDPOINT_BODY in response:
-        raise TunnelNotServed(f"node {host} runs an older version of Shoal")
     return response, True
 
 

@@ -200,11 +200,6 @@ class BackupRouter:
         if not request.volume or not request.keeps_name:
             raise InvalidArgument("an in-place restore keeps the volume's name: set Volume, and omit To")
         routed = await self._route_restore(request, strict=True)
-        if request.use_reserve and not routed.site.supports_use_reserve:
-            raise Conflict(
-                "a manager is unavailable, or runs an older release that would ignore --use-reserve: upgrade it first, or "
-                "stop the services and use --rename-existing"
-            )
         snapshot = await self._plan_routed_restore(routed)
         if snapshot.space_error:
             raise NoSpace(snapshot.space_error)

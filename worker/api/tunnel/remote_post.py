@@ -10,10 +10,8 @@ import msgspec
 from common.auth import caller
 from common.errors import Unavailable, error_from_status
 from common.net.tunnel_api import NodeLocation
-from common.older_messages import infer_error_code
-from common.reasons import ErrorCode
 from worker.api.transport.tunnel_stream import TunnelStream
-from worker.api.tunnel.pool import NodeTunnelPool, TunnelNotServed
+from worker.api.tunnel.pool import NodeTunnelPool
 
 
 async def post_to_node(
@@ -78,8 +76,4 @@ def _error_from_response(status: int, body: bytes, node: NodeLocation) -> Except
         message = str(msgspec.json.decode(body)["message"])
     except (ValueError, KeyError, TypeError):
         message = f"status {status}"
-    if status == 404 and infer_error_code(message) == ErrorCode.UNKNOWN_ENDPOINT:
-        return TunnelNotServed(
-            f"node {node.host} runs an older version of Shoal: upgrade it first", ("node", node.node_id)
-        )
     return error_from_status(status, f"node {node.host}: {message}")

@@ -81,7 +81,7 @@ class ClusterUsageEndpoints:
         nodes = msgspec.json.decode(await self._manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
         samples = {}
         for node, result in await self._pool.get_json_from_nodes(nodes, NODE_USAGE_PATH, SAMPLE_INTERVAL / 2):
-            with suppress(msgspec.ValidationError):  # the node did not respond, or runs another release
+            with suppress(msgspec.ValidationError):  # the node did not respond
                 samples[node.node_id] = msgspec.convert(result, UsageSample)
         return samples
 

@@ -40,7 +40,7 @@ class CacheEvictor:
         candidates.sort(key=lambda blob: blob.size, reverse=True)
         try:
             digests = await self._metadata.evict_cached_images(candidates[:MAX_REFERENCES], missing_bytes)
-        except (Unavailable, NotFound, Forbidden):  # a manager of an earlier release lacks the route
+        except (Unavailable, NotFound, Forbidden):  # for example, this node was removed from the cluster
             return
         if digests:
             log.info("dropped images from the pull-through cache to free disk space", blobs=digests)

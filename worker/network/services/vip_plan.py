@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Collection
 
 from common.protocol.wire import ServiceEndpoint
-from worker.network.services.balance import HELD, Destination, HeldPorts, LoadBalancerFrontend, nft_vip_frontend
+from worker.network.services.balance import Destination, HeldPorts, LoadBalancerFrontend, nft_vip_frontend
 
 
 def vips_by_network(endpoints: Collection[ServiceEndpoint]) -> dict[str, dict[LoadBalancerFrontend, Destination]]:
@@ -33,6 +33,4 @@ def _choose_destination(endpoint: ServiceEndpoint, awaited: Collection[str]) -> 
     ready = tuple(sorted(backend.address for backend in endpoint.backends if backend.ready and backend.address))
     if endpoint.held_vip_ports:
         return HeldPorts(endpoint.held_vip_ports, tuple(sorted(awaited)), ready)
-    if endpoint.awaits_replacement and not endpoint.web:  # a manager of version 0.4.0 names no ports
-        return HELD
     return ready

@@ -44,7 +44,7 @@ REPLICA_BACKUP_PATH = "/shoal/v1/copies/{name}/backup"
 # restic reports progress continuously
 _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, sock_read=60.0)
 _STAGING_REPORT_INTERVAL = 10.0  # seconds
-_IDLE_KEY = "idle"  # marks the messages that a replica sends while it makes no progress; earlier releases never set it
+_IDLE_KEY = "idle"  # marks the messages that a replica sends while it makes no progress
 
 log = structlog.get_logger()
 
@@ -105,7 +105,7 @@ class ReplicaBackupClient:
                     raise error_from_status(last["status"], last["error"])
                 if not last.pop(_IDLE_KEY, False):
                     report_progress()
-                if "aux" in last and target.directory:  # the node may be older, or have a copy of the repository
+                if "aux" in last and target.directory:  # the node may have a copy of the repository
                     await asyncio.to_thread(_require_snapshot_in_directory, target, last["aux"]["ID"])
                 yield last
         if "aux" not in last:

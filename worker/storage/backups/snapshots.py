@@ -86,7 +86,7 @@ class RestorePlan(BackupSnapshot, frozen=True, kw_only=True):
     """Describes the snapshot that a restore would use, and what the user should know before it starts."""
 
     warnings: list[str] = []
-    may_not_fit: bool | None = None  # one of the warnings is about space; version 0.7.0 omits it
+    may_not_fit: bool = False  # one of the warnings is about space
     space_error: str = ""  # set if the disk can spare nothing, so that the restore would certainly fail
 
 

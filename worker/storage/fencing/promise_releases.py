@@ -49,6 +49,6 @@ class PromiseReleaser:
             return
 
         request = PromiseReleaseRequest(primary, [*promises])
-        with suppress(ShoalError):  # the promises then run out, as they do with a primary of version 0.7.0
+        with suppress(ShoalError):  # the promises then run out
             response = await call_peer(self._peers, "POST", address, RELEASE_PATH, request, PromiseReleaseResponse)
             self._server.shorten_promises(promises, response.seconds)

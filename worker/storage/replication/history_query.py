@@ -29,8 +29,8 @@ def create_history_route(find_history: Callable[[str], VolumeHistory]) -> PeerRo
     return PeerRoute("GET", HISTORY_PATH, handle)
 
 
-async def fetch_primary_history(peers: PeerClient, placement: VolumePlacement) -> VolumeHistory | None:
-    """Return the primary's history, or None if it runs an earlier release. Raises Unavailable."""
+async def fetch_primary_history(peers: PeerClient, placement: VolumePlacement) -> VolumeHistory:
+    """Return the primary's history. Raises Unavailable."""
     problem = f"the replica is kept until node {placement.primary} confirms that it has the same data"
     address = placement.addresses.get(placement.primary)
     if not address:
@@ -47,8 +47,6 @@ async def fetch_primary_history(peers: PeerClient, placement: VolumePlacement) -
     except TRANSFER_ERRORS as error:
         raise Unavailable(f"{problem}: {describe_errors(error)}") from None
 
-    if response.status == HTTPStatus.NOT_FOUND:
-        return None
     if response.status != HTTPStatus.OK:
         raise Unavailable(problem)
     return msgspec.json.decode(body, type=VolumeHistory)

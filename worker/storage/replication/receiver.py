@@ -47,7 +47,7 @@ class VolumeReplicaReceiver:
     replica_store: VolumeReplicaStore
     get_placement: Callable[[str], VolumePlacement | None]
     placements_changed: RecurringEvent[None]
-    begin_sync: Callable[[str, str, VolumeHistory | None], Awaitable[ReplicaMetadata | None]]
+    begin_sync: Callable[[str, str, VolumeHistory], Awaitable[ReplicaMetadata | None]]
     on_commit: Callable[[], None]
 
     def routes(self) -> Sequence[PeerRoute]:
@@ -135,15 +135,11 @@ def _find_socket(request: web.Request) -> socket.socket | None:
     return request.transport.get_extra_info("socket") if request.transport is not None else None
 
 
-def _parse_history(request: web.Request) -> VolumeHistory | None:
-    """Return the primary's history, or None if it runs an earlier release."""
+def _parse_history(request: web.Request) -> VolumeHistory:
     try:
-        history: VolumeHistory | None = msgspec.json.decode(
-            request.query.get("history", "null"), type=VolumeHistory | None
-        )
+        return msgspec.json.decode(request.query.get("history", ""), type=VolumeHistory)
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"invalid volume history: {error}") from None
-    return history
 
 
 def require_volume_primary(name: str, placement: VolumePlacement | None, node_id: str) -> None:

@@ -51,7 +51,7 @@ class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
     taken_at: datetime = msgspec.field(name="taken")
     size: int = 0
     labels: dict[str, str] = {}
-    lineage: str = ""  # empty if the primary runs an earlier release
+    lineage: str = ""  # empty if a primary of an earlier release sent the snapshot
     logical_time: datetime = EPOCH  # see VolumeState
     history: VolumeHistory = VolumeHistory()
 

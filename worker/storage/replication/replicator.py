@@ -276,7 +276,7 @@ class VolumeReplicator:
         placement = self._own_placement(name)
         return placement is not None and bool(placement.replicas or placement.move_target)
 
-    async def begin_sync(self, name: str, lineage: str, history: VolumeHistory | None) -> ReplicaMetadata | None:
+    async def begin_sync(self, name: str, lineage: str, history: VolumeHistory) -> ReplicaMetadata | None:
         """Prepare this node's replica for a sync of `lineage`, and return the snapshot that it holds. Raises Conflict."""
         placement = self._placements[name]
         record = self._volumes.epoch_records().get(name)
@@ -285,7 +285,7 @@ class VolumeReplicator:
                 await self.ensure_demoted(name)  # so that its data is compared with the primary's history
         return await self.roles.prepare_replica(placement, lineage, history)
 
-    async def _fetch_primary_history(self, placement: VolumePlacement) -> VolumeHistory | None:
+    async def _fetch_primary_history(self, placement: VolumePlacement) -> VolumeHistory:
         return await fetch_primary_history(self._peers, placement)
 
     async def _release_volume(self, name: str) -> None:

@@ -233,7 +233,7 @@ class VolumeRoles:
         return random_hex_id()[:16]
 
     async def prepare_replica(
-        self, placement: VolumePlacement, lineage: str, history: VolumeHistory | None
+        self, placement: VolumePlacement, lineage: str, history: VolumeHistory
     ) -> ReplicaMetadata | None:
         """Allow a sync of `lineage`, and return the snapshot that it starts from. Raises Conflict if its epoch is later.
 

@@ -200,7 +200,7 @@ class VolumeSync:
     async def _hand_over_index(self, snapshot_id: str) -> None:
         """Send the index after the final sync of a move (index_adoption.py)."""
         if transfer := self._transfers.get(self._next_primary):
-            with suppress(*TRANSFER_ERRORS):  # it only saves time, and earlier releases do not accept it
+            with suppress(*TRANSFER_ERRORS):  # it only saves time
                 await transfer.node.send_index(snapshot_id, self._index)
 
     def _read_index(self) -> tuple[bytes, set[str]]:

@@ -17,8 +17,6 @@ from tests.harness import virtual_time
 from worker.agent.networks.draining import CONNECTION_DRAIN_TIMEOUT, VIP_DRAIN_TIME
 from worker.agent.readiness.network_watch import NetworkObservation, NetworkUseWatcher, merge_network_use
 from worker.agent.tasks.executor import TaskActionExecutor
-from worker.network.services.balance import nft_frontend_update_script
-from worker.network.services.vip_plan import vips_by_network
 from worker.proxy.sites import build_proxy_sites, compute_task_weights
 
 APP = {"service_id": "app", "service_name": "app", "network_id": "n1", "vip": "10.0.0.2"}
@@ -118,17 +116,13 @@ def test_task_counts_as_listening_once_it_is_idle(states: str, first_ready_scan:
 
 
 @pytest.mark.parametrize("is_held", [False, True])
-def test_held_route_has_no_servers_and_held_vip_does_not_refuse(is_held: bool) -> None:
+def test_held_route_has_no_servers(is_held: bool) -> None:
     nginx = Backend(task_id="t1", address="10.0.0.5")
     route = ServiceEndpoint(
         **APP, web=[WebRoute(host="shop.test", port=80)], backends=[nginx], awaits_replacement=is_held
     )
     (servers,) = compute_task_weights(build_proxy_sites([route]), [route]).values()
     assert bool(servers) != is_held
-
-    vips = vips_by_network([ServiceEndpoint(**APP, awaits_replacement=is_held)])
-    script = nft_frontend_update_script("vips", {}, vips["n1"])
-    assert (" drop" in script, "dead4" in script) == (is_held, not is_held)
 
 
 def test_passthrough_route_keeps_its_servers_because_it_cannot_hold() -> None:

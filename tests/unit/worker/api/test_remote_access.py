@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from common.errors import NotFound, Unavailable
+from common.errors import Unavailable
 from worker.api.cluster.remote_access import classify_listener
 from worker.api.tunnel.pool import TunnelNotServed
 
@@ -21,7 +21,6 @@ HOST = {"Host": "tcp://manager:2376"}
         (HOST | {"IsListening": True}, 376, "starting", ""),
         (HOST | {"IsListening": True, "IsConfigured": True}, 0, "listening", ""),
         (HOST | {"ListenError": "in use"}, 2376, "failed", "in use"),
-        (NotFound("page not found"), 2376, "unknown", "older release"),
         (TunnelNotServed("node is down"), 2376, "unknown", "node is down"),
         (Unavailable("timed out"), 2376, "unknown", "timed out"),
     ],

@@ -209,7 +209,6 @@ def test_warns_about_standalone_containers_that_would_not_restart() -> None:
     assert summarize_report(sample | {"others": [0, 0]}) == (0, [])
     assert summarize_report(sample | {"others": [3, 0]}) == (3, [])
     assert summarize_report(sample | {"others": [3, 1]}) == (2, [f"{WARNING} 1"])
-    assert summarize_report(sample) == (0, [f"{UNKNOWN} the node runs an older version of Shoal"])
     assert summarize_report(Unavailable("timed out")) == (0, [f"{UNKNOWN} timed out"])
 
 

@@ -5,7 +5,6 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
-from msgspec.structs import replace
 
 from common.model import PinnedImage, Revision, Stack, StackSpec
 from common.protocol.references import ImageNeed, ReferenceQuery
@@ -37,11 +36,10 @@ async def add_stack(manager: Api, name: str, *revisions: Revision) -> None:
     await manager.store.commit([PutObject(Stack(id=name, spec=StackSpec(name=name), revisions=[*revisions]))])
 
 
-async def fetch_need(manager: Api, *names: str, is_old_manager: bool = False) -> ImageNeed:
+async def fetch_need(manager: Api, *names: str) -> ImageNeed:
     """Return what a node concludes about its image with these names."""
 
     async def call_any(method: str, path: str, query: ReferenceQuery) -> bytes:
-        query = replace(query, with_image_needs=not is_old_manager)
         return msgspec.json.encode(await manager.post(path, msgspec.to_builtins(query)))
 
     image: Any = Mock(id=fake_digest("config"))
@@ -97,9 +95,3 @@ async def test_image_is_restorable_only_while_a_ready_node_holds_its_layers(mana
 
     await add_node(manager, "holder", "down")
     assert await fetch_need(manager, PUSHED) is ImageNeed.OLD_REVISION
-
-
-async def test_image_stays_if_the_manager_gives_no_reason(manager: Api) -> None:
-    await push(manager)
-    await add_stack(manager, "shop", revision(), OTHER, OTHER)
-    assert await fetch_need(manager, PUSHED, is_old_manager=True) is ImageNeed.UNKNOWN

@@ -79,7 +79,7 @@ async def proxy_client(location: ContainerLocation, raw_response: bytes = b"") -
             "GET",
             "web.1/logs",
             f": {LOCATION_HINT}: run the command on that node",
-        ),  # its node is an older release without a tunnel port
+        ),  # its node has no peer port
         ("GET", f"{TASK}/json", f": {LOCATION_HINT}: use that name"),
         ("GET", "other/logs", ""),
     ],
@@ -106,25 +106,16 @@ async def test_error_names_an_unreachable_node() -> None:
         )
 
 
-@pytest.mark.parametrize(
-    ("remote_message", "expected"),
-    [
-        (
-            "page not found",
-            f"No such container: web.1: {LOCATION_HINT}: run the command on that node (node two runs an older version of Shoal)",
-        ),
-        ("No such container: web.1", "No such container: web.1"),
-    ],
-)
-async def test_error_names_a_node_that_lacks_the_endpoint(remote_message: str, expected: str) -> None:
+async def test_error_of_the_node_is_relayed() -> None:
+    message = "No such container: web.1"
     location = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1", address="127.0.0.1:1")
-    body = msgspec.json.encode({"message": remote_message})
+    body = msgspec.json.encode({"message": message})
     raw_response = b"HTTP/1.1 404 Not Found\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%b" % (
         len(body),
         body,
     )
     async with proxy_client(location, raw_response) as client, client.post("/containers/web.1/stop") as response:
-        assert (response.status, (await response.json())["message"]) == (404, expected)
+        assert (response.status, (await response.json())["message"]) == (404, message)
 
 
 async def test_inspected_name_is_resolved_again_once_its_location_expires(monkeypatch: pytest.MonkeyPatch) -> None:

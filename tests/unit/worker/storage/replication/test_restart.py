@@ -22,6 +22,7 @@ from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyn
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.shadow_policy import shadows_dir
 from worker.volumes.epoch_record import TRANSITION_DIR, VolumeHandover
+from worker.volumes.history import VolumeHistory
 from worker.volumes.local import LocalVolumeStore
 
 
@@ -91,8 +92,8 @@ async def test_only_an_unfinished_first_sync_is_deleted_with_its_placement(volum
 
     async with background_tasks(replicator.run()):
         await replicator.ensure_ready(())
-        await replicator.begin_sync("partial", "", None)
-        await replicator.begin_sync("complete", "", None)
+        await replicator.begin_sync("partial", "", VolumeHistory())
+        await replicator.begin_sync("complete", "", VolumeHistory())
         metadata = ReplicaMetadata(id="first", epoch=1, taken_at=datetime.now(UTC), size=0)
         await replicator._replica_store.commit("complete", "run", ReplicaSyncCommit(metadata=metadata, passes=[]))
 
@@ -109,7 +110,7 @@ async def test_next_sync_removes_the_shadows_of_an_interrupted_demotion(volumes:
         shadows = shadows_dir(volumes.replicas_dir / "data" / TRANSITION_DIR / "_data")
         (shadows / "generation").mkdir(parents=True)
 
-        await replicator.begin_sync("data", "", None)
+        await replicator.begin_sync("data", "", VolumeHistory())
         assert not shadows.exists()
 
 
