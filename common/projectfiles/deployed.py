@@ -46,7 +46,6 @@ class DeployedPaths(NamedTuple):
     - `host_paths`: the directories on nodes in which the stack's services have kept data, also after `shoal down`.
     - `former_mounts`: the mounts before `shoal down`, of the services that have not been deployed since.
     - `former_contents`: the files before `shoal down`, of the paths without a volume that have not been deployed since.
-    - `outdated_manager`: the name of a manager that does not support project paths, if any.
     - `commit`: that of the current revision.
     - `clean_directory`: where the last deploy ran, if no revision had uncommitted changes. It is "" for a followed repository.
     - `histories`: the paths that each volume has had.
@@ -56,7 +55,6 @@ class DeployedPaths(NamedTuple):
     volumes: Collection[str] = ()
     tags: Collection[str] = ()
     host_paths: Collection[str] = ()
-    outdated_manager: str = ""
     unplaced: Collection[str] = ()
     former_mounts: Collection[DataMount] = ()
     former_contents: Mapping[str, DeployedContent] = {}
@@ -72,7 +70,6 @@ class DeployedPaths(NamedTuple):
             body["Volumes"],
             body["Tags"],
             body["HostPaths"],
-            body["OutdatedManager"],
             body["Unplaced"],
             [DataMount(*mount) for mount in body["FormerMounts"]],
             {path: DeployedContent(*content) for path, content in body["FormerContents"].items()},
@@ -87,7 +84,7 @@ class DeployedPaths(NamedTuple):
             "Volumes": sorted(self.volumes),
             "Tags": sorted(self.tags),
             "HostPaths": sorted(self.host_paths),
-            "OutdatedManager": self.outdated_manager,
+            "OutdatedManager": "",  # clients of 0.8.0 require it
             "Unplaced": sorted(self.unplaced),
             "FormerMounts": sorted(self.former_mounts),
             "FormerContents": self.former_contents,
