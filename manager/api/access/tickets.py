@@ -34,7 +34,7 @@ class AuthTicketsApi:
         return web.Response(body=leader_holder or local_holder)
 
     async def _forward_to_leader(self, request: web.Request, body: bytes) -> bytes | None:
-        """Return the leader's response, or None if this manager is the leader, or the leader is unavailable or too old."""
+        """Return the leader's response, or None if this manager is the leader, or the leader is unavailable."""
         if PEER_KEY in request:  # another manager has forwarded it
             return None
         try:

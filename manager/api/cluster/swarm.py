@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from ipaddress import ip_network
 from typing import Any
 
-import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -56,14 +55,6 @@ from manager.validation.node_policy import is_development_cluster
 from manager.validation.swarm import SwarmInitRequest, check_cluster_spec, check_init_request, with_cluster_defaults
 
 DEFAULT_MANAGER_PORT = 2377
-LEGACY_IDLE_STATUS_PATH = "/shoal/v1/rest"
-
-
-class LegacyIdleStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The response that a daemon of release de89a830 expects from its own manager."""
-
-    has_session: bool = msgspec.field(name="session")
-    can_suspend: bool = msgspec.field(name="idle")
 
 
 class SwarmApi(Endpoints):
@@ -75,13 +66,7 @@ class SwarmApi(Endpoints):
             web.post("/swarm/update", self.update),
             web.get("/swarm/unlockkey", self.get_unlock_key),
             web.get("/shoal/v1/swarm-info", self.info),
-            web.get(LEGACY_IDLE_STATUS_PATH, self.report_legacy_idle_status),
         ]
-
-    async def report_legacy_idle_status(self, _: web.Request) -> web.Response:
-        """Report whether this node has a session. The route is released, although no supported daemon calls it."""
-        has_session = self._context.node_id in self._context.dispatcher.connected_node_ids
-        return http.json_response(LegacyIdleStatus(has_session=has_session, can_suspend=False))
 
     async def inspect(self, request: web.Request) -> web.Response:
         cluster = _require_cluster(self._context.view)
@@ -290,7 +275,7 @@ def _start_key_rotation(cluster: Cluster, vault: Vault, view: StoreView) -> Clus
     if unsupported := [node for node in managers if not node.description.known_keys]:
         raise Conflict(
             f"these managers cannot accept a new cluster key: {', '.join(map(node_name, unsupported))}. Unlock them "
-            "with `shoal swarm unlock` if they are locked, or upgrade them"
+            "with `shoal swarm unlock` if they are locked"
         )
     key = new_encryption_key()
     vault.add_keys(key)

@@ -155,7 +155,7 @@ class _ProbeRounds:
         response = await self._request(node_id, probe)
         if response.data_path is None:
             results.reports.pop(node_id, None)
-            self._failures[node_id] = response.error or "its manager runs an older version of Shoal"
+            self._failures[node_id] = response.error
         else:
             results.reports[node_id] = response.data_path
             results.connect_errors |= {

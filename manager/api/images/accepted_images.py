@@ -34,9 +34,6 @@ def find_accepted_digest(view: StoreView, request: TaskImageRequest) -> Accepted
 
 def put_accepted_image(view: StoreView, request: PutAcceptedImage) -> tuple[Sequence[Change], None]:
     service, reference = _authorize_request(view, request)
-    if not request.digest:
-        return [], None  # a node of 0.6.0 asks to delete the record after a denial
-
     digest = parse_reference(f"{reference.name}@{request.digest}").digest
     if reference.digest not in ("", digest):
         raise InvalidArgument(f"image {request.image} cannot have the digest {digest}")

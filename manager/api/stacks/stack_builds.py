@@ -72,10 +72,7 @@ class StackBuildsApi(Endpoints):
         return response
 
     async def approve_review(self, request: web.Request) -> web.Response:
-        """Sync with `approve`, unless something has changed since the review with this `fingerprint`.
-
-        It is not a parameter of the sync, because an older manager would ignore that, and approve anyway.
-        """
+        """Sync with `approve`, unless something has changed since the review with this `fingerprint`."""
         fingerprint = request.query.get("fingerprint")
         if not fingerprint:
             raise InvalidArgument("the parameter fingerprint is missing: pass the Fingerprint of the review")

@@ -158,13 +158,7 @@ def findings_from_report(report: wire.NetworkReport, sent_at: float, received_at
         yield DoctorFinding(
             level=UNKNOWN, topic="network", text=report.error, next="check `journalctl -u shoald` on that node"
         )
-    if report.finished_at:
-        yield from clock_skew_findings(report.finished_at - received_at, sent_at - report.started_at)
-    else:
-        text = "only the network was checked, because this node runs an older version of Shoal"
-        yield DoctorFinding(
-            level=UNKNOWN, topic="versions", text=text, next="upgrade the node: see docs/guides/upgrade.md"
-        )
+    yield from clock_skew_findings(report.finished_at - received_at, sent_at - report.started_at)
 
 
 class NetworkDoctorApi(Endpoints):

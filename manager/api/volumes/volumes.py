@@ -169,10 +169,7 @@ def check_can_move(view: StoreView, placement: VolumePlacement, node: Node, *, n
         state = node.status.state if node.status.state != "ready" else node.spec.availability
         if state == "active" and node.status.shutdown:
             state = "shutting down"
-        reason = (
-            f"it is in state {state}" if state != "active" else "it runs an older release of Shoal and must be upgraded"
-        )
-        raise Conflict(f"node {name} cannot accept volumes: {reason}", subject)
+        raise Conflict(f"node {name} cannot accept volumes: it is in state {state}", subject)
     if needs_space and not has_free_space(placement, node):
         needed, free = format_size(volume_size(placement), 3), format_size(node.description.free_space or 0, 3)
         raise Conflict(

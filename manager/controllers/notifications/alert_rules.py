@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
 from common.container_output import omit_container_output
 from common.masking import mask_credentials
@@ -94,11 +94,8 @@ def _describe_sync_resolution(view: StoreView, alert: Alert) -> str:
     return f"stack {name} has deployed commit {format_commit(stack.commit)}"
 
 
-def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collection[str]) -> str:
-    """Describe how an inactive alert was resolved, or return "" if that is not confirmed yet.
-
-    `reporting` holds the names of the nodes that have responded to a poll.
-    """
+def alert_resolution_message(view: StoreView, alert: Alert) -> str:
+    """Describe how an inactive alert was resolved, or return "" if that is not confirmed yet."""
     if alert.subject.endswith(_LABEL_SUFFIXES):
         return f"resolved: {_remove_credentials(alert.text)}"  # an earlier release may have stored it
     if alert.topic == DEPLOYS and alert.subject.startswith(STACK_ALERT_PREFIX):
@@ -121,7 +118,7 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
     node = next(iter(view.find(Node, "hostname", alert.subject)), None)
     if node is None:
         return f"node {alert.subject} was removed"
-    has_reported = node.description.failed_checks is not None or alert.subject in reporting
+    has_reported = node.description.failed_checks is not None
     confirmed = node.status.state == "ready" if alert.topic in (NODES, WEB) else has_reported
     return f"node {alert.subject}: {_RESOLUTION_MESSAGES[alert.topic]}" if confirmed else ""
 

@@ -42,8 +42,8 @@ from manager.store.base import ObjectChange, PutObject, StoreView
 from manager.store.retry import update_object
 
 POLL_INTERVAL = 1.0  # seconds
-NODE_POLL_INTERVAL = 300.0  # seconds
-_ALERTS_KEY, _NODES_KEY = "alerts", "nodes"
+ROUTE_POLL_INTERVAL = 300.0  # seconds
+_ALERTS_KEY, _ROUTES_KEY = "alerts", "routes"
 
 SendNotification = Callable[[str, NotificationDestination, Notification], Awaitable[str]]
 
@@ -65,27 +65,27 @@ class AlertRecorder(Controller):
         self._debouncers: dict[str, AlertDebouncer] = {}  # by receiver ID
 
     def start(self, view: StoreView) -> Iterable[str]:
-        return _ALERTS_KEY, _NODES_KEY
+        return _ALERTS_KEY, _ROUTES_KEY
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         if self._tracker:
             self._tracker.observe(change)
-        return (_ALERTS_KEY, _NODES_KEY) if change.before is None and isinstance(change.after, Receiver) else ()
+        return (_ALERTS_KEY, _ROUTES_KEY) if change.before is None and isinstance(change.after, Receiver) else ()
 
     async def sync(self, key: str) -> float | None:
         if not self._store.view().count(Receiver):
             self._tracker, self._debouncers = None, {}
             return None
         self._tracker = self._tracker or AlertTracker(self._context)
-        if key == _NODES_KEY:
-            await self._tracker.poll_nodes()
-            return NODE_POLL_INTERVAL
+        if key == _ROUTES_KEY:
+            await self._tracker.poll_routes()
+            return ROUTE_POLL_INTERVAL
         await self._record_alerts(self._tracker)
         return POLL_INTERVAL
 
     async def _record_alerts(self, tracker: AlertTracker) -> None:
         """Debounce the active alerts for each receiver and commit the result."""
-        alerts, reporting = tracker.current_alerts(), tracker.reporting_nodes()
+        alerts = tracker.current_alerts()
         view, now = self._store.view(), asyncio.get_running_loop().time()
         for receiver in [*view.all(Receiver)]:
             debouncer = self._debouncers.setdefault(receiver.id, AlertDebouncer())
@@ -93,7 +93,7 @@ class AlertRecorder(Controller):
                 receiver,
                 alerts,
                 debouncer,
-                lambda alert: alert_resolution_message(view, alert, reporting),
+                lambda alert: alert_resolution_message(view, alert),
                 view.now,
                 now,
                 lambda stack: stack_policy(view, stack),

@@ -38,5 +38,5 @@ async def _query_manager(client: ManagerClient, address: str) -> OutageReport:
         )
     except Forbidden:  # a manager denies access only after its store has confirmed that the caller was removed
         return OutageReport(has_store=True)
-    except (ShoalError, msgspec.MsgspecError):  # it is unreachable, or runs an earlier release
+    except (ShoalError, msgspec.MsgspecError):  # it is unreachable
         return OutageReport()

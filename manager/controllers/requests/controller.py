@@ -25,7 +25,7 @@ RESTART_GRACE_PERIOD = 30.0  # seconds for which a new leader keeps a record whi
 
 
 class RequestFailureController(Controller):
-    """Writes `Service.request_failures`. Nodes of 0.3.0 report no counts, so their requests are not considered."""
+    """Writes `Service.request_failures`."""
 
     name = "request failures"
     kinds = (Node,)

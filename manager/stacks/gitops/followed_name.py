@@ -1,4 +1,4 @@
-"""Chooses the stack for `shoal stack follow` without -p. `default` is the name of the repository, which 0.3.0 always used."""
+"""Chooses the stack for `shoal stack follow` without -p. `default` is the name of the repository."""
 
 from __future__ import annotations
 

@@ -72,7 +72,7 @@ def enable_gitops_sync(
 ) -> list[Change]:
     """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound.
 
-    A stack that already follows keeps its branch, user and credentials unless the request has others, because 0.3.0 sends empty ones.
+    A stack that already follows keeps its branch, user and credentials unless the request has others.
     It also keeps the SSH host keys, each of which is recorded with its host. `login` is the user name that the URL had.
     """
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))

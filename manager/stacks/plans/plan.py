@@ -59,7 +59,7 @@ class ServiceBases(Spec, frozen=True, kw_only=True, omit_defaults=False):
 class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     """The steps of a deploy. `revision` is the stack's revision after the deploy, even if nothing changes.
 
-    `no_start` confirms the deployment's field of that name, which earlier releases ignore.
+    `no_start` confirms the deployment's field of that name, because clients of 0.8.0 check that.
     `indirect_restarts` counts, by service name, the tasks that restart although their own definition is unchanged.
     """
 

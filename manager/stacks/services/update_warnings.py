@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from common.model import Service, Task
+from common.model import Service
 from common.model.service_policy import START_FIRST
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.plans.translate import PreparedDeployment
-from manager.state.services.policy import choose_update_order, find_overlap_obstacle, has_inferred_order, resolve_policy
+from manager.state.services.policy import resolve_policy
 from manager.state.tasks.canary import has_no_task_to_spare
 from manager.store.base import StoreView
 
@@ -35,27 +35,6 @@ def update_config_warnings(prepared: PreparedDeployment) -> Iterator[str]:
                 f"service {key}: each task stops before its replacement starts, because its update_config has no order: "
                 "add `order: start-first`, or `stop-first` to keep this"
             )
-
-
-def inferred_order_warnings(view: StoreView, prepared: PreparedDeployment) -> Iterator[str]:
-    """Name the services that started first in version 0.4.0, and no longer do. The deploy replaces their stored policies."""
-    for key, spec in prepared.services.items():
-        existing = next(iter(view.find(Service, "name", spec.name)), None)
-        if existing is None or not has_inferred_order(existing) or spec.update_config:
-            continue
-        if not any(task.status.stateless for task in view.find(Task, "service", existing.id)):
-            continue  # its image declares a volume, so it has always stopped first
-
-        chosen = choose_update_order(spec)
-        if chosen.order == START_FIRST:
-            continue
-        warning = f"service {key}: its update order changes from start-first to stop-first, because {chosen.reason}"
-        if not find_overlap_obstacle(spec):
-            warning += (
-                ". If two versions can run together, avoid the pause with "
-                "`deploy: {update_config: {order: start-first, failure_action: rollback}}`"
-            )
-        yield warning
 
 
 def canary_warnings(planned: StoreView, prepared: PreparedDeployment, steps: Iterable[DeployPlanStep]) -> Iterator[str]:

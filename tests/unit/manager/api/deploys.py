@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Node, NodeDescription, Task, TaskState
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeStatus
 from manager.api.stacks.stacks import PATH as STACKS_PATH
 from manager.store.base import PutObject
@@ -29,7 +28,7 @@ async def deploy(manager: Api, services: dict[str, Any], stack: str = "shop", **
 @pytest.fixture(autouse=True)
 async def workers(manager: Api) -> None:
     for name in ("w1", "w2"):
-        description = NodeDescription(hostname=name, features=SUPPORTED_FEATURES)
+        description = NodeDescription(hostname=name)
         await manager.store.commit(
             [PutObject(Node(id=name, description=description, status=NodeStatus(state="ready")))]
         )

@@ -16,7 +16,6 @@ from common.errors import ShoalError
 from common.model import (
     Config,
     ConfigSpec,
-    Node,
     Secret,
     SecretSpec,
     Service,
@@ -25,7 +24,6 @@ from common.model import (
     User,
     UserSpec,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.api.stacks import stacks
 from manager.loops.updates.rollback import UpdateFailure, roll_back_service
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
@@ -49,8 +47,7 @@ EntryPoint = Callable[[Api, Caller, Json, Json], Awaitable[Response]]
 @pytest.fixture(autouse=True)
 async def cluster_objects(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """Create the objects that the cases reference, and let a compose project carry a complete spec in `x-spec`."""
-    (node,) = manager.store.view().all(Node)
-    objects: list[Any] = [replace(node, description=replace(node.description, features=SUPPORTED_FEATURES))]
+    objects: list[Any] = []
     for stack in ("shop", "blog"):
         key, page, labels = f"{stack}_key", f"{stack}_page", {STACK_LABEL: stack}
         objects += [

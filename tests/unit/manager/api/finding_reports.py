@@ -57,9 +57,10 @@ async def healthy_shop(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
 
     first = shop.only(Node, status__state="ready", status__addr="", description__hostname="first")
     second = changed(Node(id=SECOND_NODE), status__state="ready", description__hostname=SECOND_NODE)
+    nodes = [changed(node, description__failed_checks=[]) for node in (first, second)]
     volume = VolumePlacement(id="v", spec=VolumePlacementSpec(name="shop_data"), primary=NODE)
     receiver = Receiver(id="ops", spec=ReceiverSpec(name="ops", after=0))
-    await manager.store.commit([PutObject(each) for each in (first, second, volume, receiver)])
+    await manager.store.commit([PutObject(each) for each in (*nodes, volume, receiver)])
 
 
 @asynccontextmanager
@@ -101,7 +102,7 @@ async def read_doctor(manager: Api) -> Report:
 
 async def read_alerts(manager: Api, recorder: AlertRecorder) -> Report:
     """Run the recorder once, and return the receiver's unresolved alerts."""
-    await recorder.sync("nodes")
+    await recorder.sync("routes")
     await recorder.sync("alerts")
     receiver = manager.store.view().get(Receiver, "ops")
     assert receiver is not None

@@ -3,27 +3,16 @@
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from common.errors import Forbidden
-from common.model import Node, Service, ServiceSpec
-from common.model.feature_gates import SUPPORTED_FEATURES
+from common.model import Service, ServiceSpec
 from manager.loops.updates.rollback import UpdateFailure, roll_back_service
-from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.stack_specs import stack_service_spec
 
 BIND = {"Mounts": [{"Type": "bind", "Source": "/srv", "Target": "/x"}]}
 JOB = {"Mode": {"ReplicatedJob": {}}, "Schedule": {"Cron": "0 3 1 1 *"}}
 RUN = "/shoal/v1/cluster/services/shop_web/run"
-
-
-@pytest.fixture(autouse=True)
-async def current_manager(manager: Api) -> None:
-    (node,) = manager.store.view().all(Node)
-    await manager.store.commit(
-        [PutObject(replace(node, description=replace(node.description, features=SUPPORTED_FEATURES)))]
-    )
 
 
 def autoscale(path: str, maximum: int = 2) -> dict[str, Any]:

@@ -14,7 +14,6 @@ from common.model import (
     VolumePlacement,
     VolumePlacementSpec,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import HostedRepository, NodeStatus
 from common.protocol.backup_api import BACKUP_SITE_PATH, RESTORED_VOLUME_PATH, TARGETS_PATH
 from manager.loops.backup_repositories import BackupRepositoryLoop
@@ -111,7 +110,7 @@ async def test_restore_changes_the_primary_only_if_the_old_primary_is_down(manag
 
 async def report_repository(manager: Api, id: str, state: str, digest: str) -> None:
     repositories = {"spare": HostedRepository(snapshots_digest=digest, size=1)}
-    description = NodeDescription(hostname=id, features=SUPPORTED_FEATURES, backup_repositories=repositories)
+    description = NodeDescription(hostname=id, backup_repositories=repositories)
     node = manager.store.view().get(Node, id) or Node(id=id, spec=NodeSpec(role="worker"))
     await manager.store.commit([PutObject(replace(node, description=description, status=NodeStatus(state=state)))])
     if changes := BackupRepositoryLoop().reconcile(manager.store.view(), ""):

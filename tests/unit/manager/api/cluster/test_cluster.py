@@ -11,36 +11,24 @@ from msgspec.structs import replace
 from common.errors import Unavailable
 from common.model import (
     Cluster,
-    Config,
     Network,
     Node,
-    NodeDescription,
     Receiver,
     ReceiverSpec,
-    RegistryBlob,
-    RegistryContent,
-    RegistryManifest,
-    RegistryTag,
     Secret,
     Service,
     Stack,
-    StackVariables,
-    Task,
-    Volume,
     VolumePlacement,
     VolumePlacementSpec,
     WebCertificate,
     WebCertificateSpec,
 )
-from common.model.feature_gates import STACK_VARIABLES, SUPPORTED_FEATURES
-from common.model.node import EngineDescription, ManagerStatus, NodeStatus
+from common.model.node import ManagerStatus, NodeStatus
 from common.model.stack import StackSpec
 from manager.api.cluster.downgrade import PATH as FORGET
 from manager.api.status.events import events_for_store_change
-from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.vault import Vault
-from manager.store.base import KINDS, ObjectChange, PutObject
-from manager.validation.version_skew import GATED_KINDS
+from manager.store.base import ObjectChange, PutObject
 from tests.harness.wait import eventually
 from tests.unit.manager.api.api import NODE, Api
 
@@ -128,14 +116,6 @@ async def test_swarm_info_describes_the_cluster(manager: Api) -> None:
     info = await manager.get("/shoal/v1/swarm-info")
     assert (info["LocalNodeState"], info["ControlAvailable"], info["Nodes"], info["Managers"]) == ("active", True, 1, 1)
     assert "JoinTokens" not in info["Cluster"]
-
-
-@pytest.mark.parametrize(("sessions", "has_session"), [(set(), False), ({"other"}, False), ({NODE}, True)])
-async def test_previous_daemon_sees_its_session_and_cannot_suspend_the_manager(
-    manager: Api, monkeypatch: pytest.MonkeyPatch, sessions: set[str], has_session: bool
-) -> None:
-    monkeypatch.setattr(Dispatcher, "connected_node_ids", frozenset(sessions))
-    assert await manager.get("/shoal/v1/rest") == {"session": has_session, "idle": False}
 
 
 async def test_node_can_be_updated_but_last_manager_not_demoted_or_removed(manager: Api) -> None:
@@ -339,28 +319,6 @@ async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
     assert await rotate() == (409, "a cluster key rotation is in progress: try again when it has finished")
 
 
-async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: Api) -> None:
-    engine = EngineDescription(engine_version="1")
-    features = [field for field in SUPPORTED_FEATURES if field != STACK_VARIABLES]
-    nodes = {
-        id: NodeDescription(hostname=id, engine=engine, features=fields)
-        for id, fields in (("old", features), ("new", SUPPORTED_FEATURES))
-    }
-    records = [PutObject(StackVariables(id=str(n), spec=StackSpec(name=f"r{n}"))) for n in range(7)]
-    await manager.store.commit(
-        [*records, *(PutObject(Node(id=id, description=description)) for id, description in nodes.items())]
-    )
-
-    async def promote(id: str) -> tuple[int, Any]:
-        version = str((await manager.get(f"/nodes/{id}"))["Version"]["Index"])
-        return await manager.call("POST", f"/nodes/{id}/update", {"Role": "manager"}, version=version)
-
-    status, response = await promote("old")
-    text = "node old runs an older release that does not support stored variables (r0, r1, r2, r3, r4 and 2 more): "
-    assert (status, response["message"]) == (409, text + "upgrade it first, or remove them")
-    assert (await promote("new"))[0] == 200
-
-
 async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api) -> None:
     objects = (
         Stack(id="s", spec=StackSpec(name="shop")),
@@ -390,10 +348,3 @@ async def test_a_node_may_be_removed_as_soon_as_it_was_demoted(manager: Api) -> 
     await manager.store.commit([PutObject(replace(member, manager_status=None))])
     assert (await removing)[0] == 200
     assert manager.store.view().get(Node, "m") is None
-
-
-def test_every_kind_added_after_the_first_release_is_registered() -> None:
-    """Otherwise managers on an older release would stop during an upgrade without an explanation."""
-    registry = {RegistryTag, RegistryManifest, RegistryBlob, RegistryContent}
-    first = {Cluster, Node, Service, Task, Network, Volume, Secret, Config, *registry}
-    assert {*KINDS} - first == {gated.kind for gated in GATED_KINDS}

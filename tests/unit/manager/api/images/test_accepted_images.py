@@ -24,16 +24,13 @@ async def start_service(manager: Api, name: str, image: str) -> dict[str, str]:
     return {"node_id": NODE, "task_id": task.id, "image": image}
 
 
-async def test_record_belongs_to_one_service_and_outlives_a_denial(manager: Api) -> None:
+async def test_record_belongs_to_one_service(manager: Api) -> None:
     web = await start_service(manager, "web", TAG)
     other = await start_service(manager, "other", f"{TAG}@{DIGEST}")
     await manager.post(PUT_ACCEPTED_IMAGE, {**web, "digest": DIGEST})
     assert await manager.post(FIND_ACCEPTED_IMAGE, web) == {"digest": DIGEST}
     assert await manager.post(FIND_ACCEPTED_IMAGE, other) == {"digest": ""}
     assert "AcceptedImages" not in await manager.get("/services/web")
-
-    await manager.post(PUT_ACCEPTED_IMAGE, {**web, "digest": ""})  # as a node of 0.6.0 does
-    assert await manager.post(FIND_ACCEPTED_IMAGE, web) == {"digest": DIGEST}
 
 
 async def test_update_that_names_another_digest_is_not_accepted(manager: Api) -> None:

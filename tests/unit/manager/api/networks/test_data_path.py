@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from common.errors import Unavailable
 from common.model import Network, NetworkSpec, Node, NodeDescription, NodeStatus
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol.data_path import DataPathReport, TunnelReport
 from common.protocol.wire import NetworkReport, NetworkRequest
 from manager.api.data_path import runner
@@ -26,9 +25,7 @@ def _skip_round_interval(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def make_node(name: str, **description: object) -> Node:
-    defaults = NodeDescription(
-        hostname=name, data_path="192.0.2.1", peer_address="192.0.2.1:7946", features=SUPPORTED_FEATURES
-    )
+    defaults = NodeDescription(hostname=name, data_path="192.0.2.1", peer_address="192.0.2.1:7946")
     return Node(id=name, description=replace(defaults, **description), status=NodeStatus(state="ready"))
 
 
@@ -140,12 +137,11 @@ async def test_mixed_ip_versions_are_not_blamed_on_a_firewall() -> None:
 
 async def test_nodes_that_cannot_take_part_are_reported_as_not_probed() -> None:
     simulation = SimulatedNodes()
-    simulation.responses = {"lost": Unavailable("lost connection to the node"), "relayed": NetworkReport(id="")}
-    checkup = await simulation.check(*NODES, make_node("lost"), make_node("relayed"))
+    simulation.responses = {"lost": Unavailable("lost connection to the node")}
+    checkup = await simulation.check(*NODES, make_node("lost"))
     assert sorted(checkup.probed) == ["a", "b", "c"]
     assert summarize(checkup) == [
         ("unknown", "lost", "the data path was not probed: lost connection to the node"),
-        ("unknown", "relayed", "the data path was not probed: its manager runs an older version of Shoal"),
     ]
 
 

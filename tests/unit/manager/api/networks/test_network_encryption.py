@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Network, Node, NodeDescription, NodeStatus, WireGuard
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import EngineDescription
 from common.upgrade_lease import LEASE_LABEL
 from manager.api.data_path import encryption
@@ -30,7 +29,7 @@ def encrypted_networks(manager: Api) -> set[str]:
 
 
 async def put_node(manager: Api, id: str, state: str = "ready", **fields: Any) -> None:
-    base = NodeDescription(hostname=id, engine=EngineDescription(engine_version="1"), features=SUPPORTED_FEATURES)
+    base = NodeDescription(hostname=id, engine=EngineDescription(engine_version="1"))
     node = manager.store.view().get(Node, id) or Node(id=id)
     await manager.store.commit(
         [PutObject(replace(node, description=replace(base, **fields), status=NodeStatus(state=state)))]

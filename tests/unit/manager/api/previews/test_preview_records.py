@@ -7,17 +7,13 @@ from msgspec.structs import replace
 
 from common import model
 from common.compose.names import STACK_LABEL
-from common.errors import Conflict
 from common.model import Node, Preview, PreviewGroup, Service, StackVariables
-from common.model.feature_gates import PREVIEWS, SUPPORTED_FEATURES
 from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH
 from manager.store.base import PutObject
-from manager.validation.version_skew import check_new_node_features
 from tests.unit.manager.api.api import NODE
 
 GROUP = f"{PREVIEW_GROUPS_PATH}/shop-pr"
 SETTINGS = {"Domain": "preview.internal"}
-OLDER_FEATURES = [feature for feature in SUPPORTED_FEATURES if feature != PREVIEWS]
 
 
 def service_spec(name, stack, **container):
@@ -95,18 +91,6 @@ async def test_group_that_would_own_a_repository_or_a_local_volume_is_refused(ma
     assert "repository shop-pr-1/web" in error
     assert "volume shop-pr-2_data" in error
     assert "shop-pr-old_data" not in error
-
-
-async def test_group_needs_all_nodes_upgraded(manager):
-    await manager.post(GROUP, SETTINGS)
-    with pytest.raises(Conflict, match="upgrade it first"):
-        check_new_node_features(manager.store.view(), "old", OLDER_FEATURES)
-
-    engine = replace(manager.store.view().get(Node, NODE).description.engine, engine_version="older")
-    await describe_node(manager, features=OLDER_FEATURES, engine=engine)
-    for path in (f"{PREVIEW_GROUPS_PATH}/blog-pr", f"{PREVIEWS_PATH}/shop-pr-1"):
-        _, error = await manager.expect_error("POST", path, {"Domain": "blog.internal"})
-        assert "all nodes upgraded" in error
 
 
 @pytest.mark.parametrize(

@@ -73,7 +73,7 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
     [alert] = list_alerts(view)
     assert (alert.key, alert.text) == ("updates web", "an update of service web is awaiting approval")
     assert "shoal service approve web" in alert.next
-    assert alert_resolution_message(view, alert, ()) == ""
+    assert alert_resolution_message(view, alert) == ""
     summary = summarize_service(view, service)
     assert (summary.canary and summary.canary.awaiting_approval, summary.health.state) == (True, "well")
     after = promote_canary(service, view.now)
@@ -87,7 +87,7 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
     }
     await manager.store.commit([PutObject(after)])
     assert (
-        alert_resolution_message(manager.store.view(), alert, ())
+        alert_resolution_message(manager.store.view(), alert)
         == "the update of service web is no longer awaiting approval"
     )
     plan = await manager.post(

@@ -62,7 +62,7 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     [finding] = list_findings(view)
     assert (finding.text, finding.remedy) == ("job web: run 1 failed: task: no disk", "`shoal service history web`")
     [alert] = list_alerts(view)
-    assert alert_resolution_message(view, alert, ()) == ""
+    assert alert_resolution_message(view, alert) == ""
     summary = summarize_service(view, service)
     assert (summary.next_run > 0, summary.health.state, summary.health.reason) == (
         True,
@@ -76,7 +76,7 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     service = view.get(Service, id)
     assert service is not None
     assert not list_findings(view)
-    assert alert_resolution_message(view, alert, ()) == "service web is healthy again"
+    assert alert_resolution_message(view, alert) == "service web is healthy again"
 
 
 async def test_run_is_rejected_for_non_job_or_stopped_job(manager: Api) -> None:

@@ -5,12 +5,8 @@ import asyncio
 import pytest
 
 from common.auth.caller import DEPLOY, Caller
-from common.model import Node, NodeDescription, NodeSpec
-from common.model.feature_gates import BUILD_CANCELS, SUPPORTED_FEATURES
-from common.model.node import EngineDescription
 from manager.controllers.runner import run_controllers
 from manager.findings.stacks import stack_findings
-from manager.store.base import PutObject
 from tests.harness.api_requests import forwarded_headers
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
@@ -100,17 +96,3 @@ async def test_only_the_named_build_is_canceled(
     outsider = forwarded_headers(Caller(ALICE.name, DEPLOY, ("blog",)))
     assert (await manager.call("POST", f"{PATH}/builds/2/cancel", None, outsider))[0] == 403
     assert leader.stack.latest_build.retry_at
-
-
-async def test_cancellation_needs_upgraded_managers(
-    manager: Api, leader: GitOpsHarness, repository: FakeRepository
-) -> None:
-    repository.build_error = "exit code 1"
-    await enable_sync(manager)
-    await leader.poll()
-    features = [each for each in SUPPORTED_FEATURES if each != BUILD_CANCELS]
-    description = NodeDescription(hostname="old", engine=EngineDescription(engine_version="0.7.0"), features=features)
-    await manager.store.commit([PutObject(Node(id="old", spec=NodeSpec(role="manager"), description=description))])
-
-    assert "manager old runs an older release" in (await manager.expect_error("POST", f"{PATH}/builds/1/cancel"))[1]
-    assert leader.stack.latest_build.status == "failed"

@@ -98,16 +98,16 @@ async def test_failing_build_is_reported_once_and_retried_a_limited_number_of_ti
         await leader.poll_after_backoff()
         assert list_alerts(leader.store.view(), Kind.DEPLOY) == [alert]
     assert len(repository.builds) == 3
-    assert not alert_resolution_message(leader.store.view(), alert, ())
+    assert not alert_resolution_message(leader.store.view(), alert)
 
     repository.build_error = ""
     await manager.post(f"{PATH}/sync", None)
     await leader.poll(60)
     assert not list_alerts(leader.store.view(), Kind.DEPLOY)
-    assert not alert_resolution_message(leader.store.view(), alert, ()), "its tasks can still fail"
+    assert not alert_resolution_message(leader.store.view(), alert), "its tasks can still fail"
     succeeded = replace(leader.stack.current_revision, status="succeeded")
     await leader.store.commit([PutObject(replace(leader.stack, revisions=[succeeded]))])
-    assert alert_resolution_message(leader.store.view(), alert, ()) == "stack shop has deployed commit 111111111111"
+    assert alert_resolution_message(leader.store.view(), alert) == "stack shop has deployed commit 111111111111"
 
 
 async def test_build_that_outlasts_three_leaders_is_not_started_again(

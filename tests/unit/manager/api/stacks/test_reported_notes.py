@@ -6,7 +6,6 @@ import pytest
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Node, NodeDescription
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeStatus
 from manager.api.stacks.stacks import PATH as STACKS_PATH
 from manager.store.base import PutObject
@@ -65,7 +64,7 @@ async def test_two_servers_are_reported_once_after_the_second_joins(manager: Api
         (note,) = await deploy(manager, database(1), volumes=volumes)
         assert "the cluster has only 1 node" in note
 
-    description = NodeDescription(hostname="w1", features=SUPPORTED_FEATURES)
+    description = NodeDescription(hostname="w1")
     await manager.store.commit([PutObject(Node(id="w1", description=description, status=NodeStatus(state="ready")))])
     (note,) = await deploy(manager, database(1), volumes=volumes)
     assert expected in note

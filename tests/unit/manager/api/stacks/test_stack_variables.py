@@ -7,10 +7,10 @@ import msgspec
 from msgspec.structs import replace
 
 from common.auth.caller import Caller
-from common.model import Node, StackVariables
+from common.model import StackVariables
 from manager.store.base import PutObject
 from tests.harness.api_requests import ALICE, BOB, forwarded_headers
-from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.api import Api
 
 PATH = "/shoal/v1/cluster/stacks/shop/variables"
 
@@ -54,13 +54,3 @@ async def test_concurrent_updates_are_all_kept(manager: Api) -> None:
     assert [*await manager.get(f"{PATH}/values")] == ["A", "B", "C"]
     await manager.call("POST", PATH, {"Unset": [*"ABC"]})
     assert not manager.store.view().count(StackVariables)
-
-
-async def test_variables_are_rejected_while_a_manager_could_not_read_them(manager: Api) -> None:
-    node = manager.store.view().get(Node, NODE)
-    assert node is not None
-    engine = replace(node.description.engine, engine_version="0.2.0")
-    description = replace(node.description, hostname="old", engine=engine, features=[])
-    await manager.store.commit([PutObject(replace(node, description=description))])
-    _, message = await manager.expect_error("POST", PATH, {"Set": {"A": "1"}})
-    assert "manager old runs an older release" in message

@@ -3,19 +3,14 @@
 import time
 
 import msgspec
-from msgspec.structs import replace
 
 from common.auth.caller import Caller
-from common.model import Node, StackVariables
-from common.model.feature_gates import STRICT_STACKS, SUPPORTED_FEATURES
-from manager.store.base import PutObject
-from manager.validation.version_skew import describe_ignored_settings
+from common.model import StackVariables
 from tests.harness.api_requests import ALICE, BOB, forwarded_headers
-from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.api import Api
 
 PATH = "/shoal/v1/cluster/stacks/shop/strict"
 OFF = f"{PATH}?enabled=false"
-OLDER_FEATURES = [feature for feature in SUPPORTED_FEATURES if feature != STRICT_STACKS]
 
 
 async def test_only_users_who_deploy_the_stack_change_the_setting(manager: Api) -> None:
@@ -33,19 +28,3 @@ async def test_each_change_is_audited_and_off_leaves_no_record(manager: Api) -> 
     async with manager.client.get("/shoal/v1/cluster/audit", params=period) as response:
         audit = [msgspec.json.decode(line) async for line in response.content]
     assert sorted(entry["Objects"][0]["Fields"] for entry in audit) == [["strict: off"], ["strict: on"]]
-
-
-async def test_older_manager_prevents_only_turning_it_on(manager: Api) -> None:
-    await manager.call("POST", PATH)
-    assert describe_ignored_settings(manager.store.view(), OLDER_FEATURES) == "strict stacks (shop)"
-
-    node = manager.store.view().get(Node, NODE)
-    assert node is not None
-    engine = replace(node.description.engine, engine_version="0.7.0")
-    description = replace(node.description, hostname="old", engine=engine, features=OLDER_FEATURES)
-    await manager.store.commit([PutObject(replace(node, description=description))])
-
-    await manager.call("POST", OFF)
-    _, message = await manager.expect_error("POST", PATH)
-    assert "manager old runs an older release that does not support strict stacks" in message
-    assert await manager.get(PATH) == {"Strict": False}

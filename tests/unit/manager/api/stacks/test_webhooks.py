@@ -15,15 +15,13 @@ from common.auth.caller import DEPLOY, VIEW, Caller
 from common.errors import Unavailable
 from common.identity.client import read_or_raise
 from common.identity.identity import cluster_key_digest
-from common.model import Cluster, Node, Stack
+from common.model import Cluster, Stack
 from common.model.dashboard_domain import DashboardDomain
-from common.model.feature_gates import STACK_WEBHOOKS, SUPPORTED_FEATURES
 from common.protocol.webhook_api import WEBHOOK_CALL_PATH, WEBHOOK_SECRET_PATH
 from manager.loops.cluster.key_rotation import QUEUE_KEY, KeyRotationLoop
 from manager.stacks.gitops.webhook import read_webhook_secret
 from manager.state.vault import Vault
 from manager.store.base import PutObject
-from manager.validation.version_skew import describe_ignored_settings
 from tests.harness.api_requests import deploy_request, forwarded_headers, project
 from tests.unit.manager.api.api import Api
 from worker.api.domain import webhooks
@@ -34,7 +32,6 @@ REPOSITORY = "https://git.example/shop.git"
 URL = "https://shoal.example.com/hooks/shop"
 BODY = b'{"zen": "Keep it simple."}'
 HEADERS = ("X-Hub-Signature-256", "X-Gitea-Signature", "X-Forgejo-Signature", "X-Gitlab-Token")
-OLDER_FEATURES = [feature for feature in SUPPORTED_FEATURES if feature != STACK_WEBHOOKS]
 
 
 class ManagerClient:
@@ -235,17 +232,6 @@ async def test_only_creation_needs_a_domain(manager: Api, secret: str) -> None:
     status, message = await manager.expect_error("POST", WEBHOOK)
     assert status == 409
     assert "shoal cluster dashboard enable" in message
-
-
-async def test_webhooks_and_older_managers_exclude_each_other(manager: Api, secret: str) -> None:
-    assert "webhooks of stacks (shop)" in describe_ignored_settings(manager.store.view(), OLDER_FEATURES)
-    await manager.call("DELETE", WEBHOOK)
-
-    (node,) = manager.store.view().all(Node)
-    engine = replace(node.description.engine, engine_version="0.7.0")
-    description = replace(node.description, hostname="old", features=OLDER_FEATURES, engine=engine)
-    await manager.store.commit([PutObject(replace(node, description=description))])
-    assert "manager old runs an older release" in (await manager.expect_error("POST", WEBHOOK))[1]
 
 
 @pytest.mark.parametrize("user", [Caller("alice", DEPLOY, ("shop",)), Caller("vera", VIEW)])

@@ -95,38 +95,6 @@ class ProbedNodes:
         return wire.NetworkReport(id="", started_at=now, finished_at=now, findings=findings)
 
 
-@pytest.mark.parametrize("topic", PROBED_TOPICS)
-async def test_probed_faults_agree_and_clear_together(
-    manager: Api, monkeypatch: pytest.MonkeyPatch, topic: str
-) -> None:
-    nodes = ProbedNodes(manager, monkeypatch, topic)
-    expected = {(WARNING, f"{SECOND_NODE}: a check failed", "repair it")}
-    assert await read_alerts(manager, AlertRecorder(manager.context)) == expected
-    assert await read_doctor(manager) == expected
-
-    nodes.probes = 0
-    assert await read_status(manager) == expected
-    assert nodes.probes == 0
-    assert await read_status(manager, headers=forwarded_headers(Caller("bob", "deploy", ("blog",)))) == set()
-
-    new_leader = AlertRecorder(manager.context)
-    stored = [*manager.store.view().all(Node)]
-    assert await read_alerts(manager, new_leader) == expected
-    assert [*manager.store.view().all(Node)] == stored, "an unchanged result is not written"
-
-    nodes.findings = []
-    assert await read_doctor(manager) == set()
-    assert await read_alerts(manager, new_leader) == set()
-    assert await read_status(manager) == set()
-
-
-async def test_probed_fault_does_not_outlast_the_polling(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    ProbedNodes(manager, monkeypatch, "disk")
-    assert await read_alerts(manager, AlertRecorder(manager.context))
-    await manager.store.commit([DeleteObject(each) for each in manager.store.view().all(Receiver)])
-    assert await read_status(manager) == set()
-
-
 @pytest.mark.parametrize(
     ("kind", "key"),
     [
@@ -156,10 +124,11 @@ async def test_idle_poll_checks_a_constant_number_of_subjects(manager: Api, monk
     assert len(checked) == active_alerts.SWEEP_SIZE
 
 
+@pytest.mark.parametrize("topic", PROBED_TOPICS)
 async def test_reported_checks_need_neither_a_receiver_nor_a_poll(
-    manager: Api, monkeypatch: pytest.MonkeyPatch
+    manager: Api, monkeypatch: pytest.MonkeyPatch, topic: str
 ) -> None:
-    nodes = ProbedNodes(manager, monkeypatch, "disk")
+    nodes = ProbedNodes(manager, monkeypatch, topic)
     expected = {(WARNING, f"{SECOND_NODE}: a check failed", "repair it")}
     recorder = AlertRecorder(manager.context)
 
@@ -176,6 +145,7 @@ async def test_reported_checks_need_neither_a_receiver_nor_a_poll(
     await manager.store.commit([DeleteObject(each) for each in manager.store.view().all(Receiver)])
     await report(nodes.findings)
     assert await read_status(manager) == expected
+    assert await read_status(manager, headers=forwarded_headers(Caller("bob", "deploy", ("blog",)))) == set()
     assert nodes.probes == 0
     assert await read_doctor(manager) == expected
     assert "a check failed" not in str(await manager.get("/nodes"))

@@ -97,7 +97,7 @@ async def test_certificate_alert_of_a_preview_does_not_hide_that_of_production(m
     finding = Finding(Kind.CERTIFICATE, "error", "web", "failed", stack="shop", alert_subject="")
     alerts = {alert.stack: alert for alert in build_alerts([with_separate_alert(finding, "pr-1"), finding]).values()}
     assert alerts.keys() == {"shop", "pr-1"}
-    assert alert_resolution_message(manager.store.view(), alerts["pr-1"], ()).startswith("preview pr-1: ")
+    assert alert_resolution_message(manager.store.view(), alerts["pr-1"]).startswith("preview pr-1: ")
 
 
 async def test_preview_does_not_block_stopping_its_node(manager: Api) -> None:

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node, NodeDescription, NodeStatus, Service, Task, TaskState, TaskStatus
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol.wire import LoadReport, RequestCounts
 from manager.api.status.status import PATH
 from manager.controllers.requests.controller import RequestFailureController
@@ -35,7 +34,7 @@ async def suspected(manager: Api) -> Api:
     await manager.post(f"{STACKS}/shop", deploy_request(project(web={"x-shoal": {"web": f"{ROUTE}:80"}})))
     await manager.settle()
     await start_tasks(manager, seconds_ago=3600)
-    description = NodeDescription(features=SUPPORTED_FEATURES, suspected_routes={ROUTE: manager.store.view().now})
+    description = NodeDescription(suspected_routes={ROUTE: manager.store.view().now})
     await manager.store.commit([PutObject(Node(id="edge", description=description, status=NodeStatus(state="ready")))])
     return manager
 

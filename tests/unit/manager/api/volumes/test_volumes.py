@@ -21,7 +21,6 @@ from common.model import (
     VolumeSpec,
     VolumeState,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.api.status.events import events_for_store_change
 from manager.api.volumes.volumes import PATH
 from manager.findings.volumes import volume_findings
@@ -62,7 +61,7 @@ async def add_replicated_volume(manager: Api) -> None:
             id=f"node{number}",
             spec=NodeSpec(labels={"disk": "fast"} if number < 4 else {}),
             status=NodeStatus(state="ready" if number < 5 else "down"),
-            description=NodeDescription(hostname=f"host{number}", features=SUPPORTED_FEATURES),
+            description=NodeDescription(hostname=f"host{number}"),
         )
         for number in range(1, 6)
     ]

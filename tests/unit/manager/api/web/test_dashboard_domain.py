@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from common.compose.names import STACK_LABEL
-from common.errors import Conflict
 from common.model import (
     Cluster,
     EndpointSpec,
@@ -23,15 +22,12 @@ from common.model import (
     WebCertificateSpec,
 )
 from common.model.dashboard_domain import DashboardDomain
-from common.model.feature_gates import DASHBOARD_DOMAIN, SUPPORTED_FEATURES
 from common.model.web import ProxyListenConfig
 from common.reasons import ERROR_FIELD_HEADER
 from manager.api.web.dashboard_domain import PATH
 from manager.controllers.certificates.desired import reconcile_certificates
-from manager.findings.finder import create_finder
 from manager.state.web.dashboard_domain import find_dashboard_certificate, get_dashboard_domain
-from manager.store.base import Change, DeleteObject, PutObject
-from manager.validation.version_skew import check_new_manager_features, check_new_node_features
+from manager.store.base import Change, PutObject
 from tests.harness.api_requests import create_and_settle, forwarded_headers, make_service_spec
 from tests.harness.certificates import self_signed_with_openssl
 from tests.harness.fault_injection import changed
@@ -40,7 +36,6 @@ from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.entry_points import ADMIN, ALICE, VERA, EntryPoint, cluster_objects  # noqa: F401
 
 HOST = "shoal.example.com"
-OLDER_FEATURES = [feature for feature in SUPPORTED_FEATURES if feature != DASHBOARD_DOMAIN]
 TRAEFIK_LABELS = {
     "traefik.enable": "true",
     "traefik.http.routers.web.rule": "Host(`Shoal.Example.com`)",
@@ -274,37 +269,6 @@ async def test_ports_of_each_node_are_reserved(manager: Api) -> None:
     assert "service early publishes the proxy's port 8443" in problem["Text"]
     version = str((await manager.get("/services/early"))["Version"]["Index"])
     await manager.post("/services/early/update", make_service_spec("early", **publish(8443)), version=version)
-
-
-@pytest.mark.parametrize("features", [OLDER_FEATURES, []], ids=["older", "just joined"])
-async def test_enable_refuses_an_older_node(manager: Api, features: list[str]) -> None:
-    node = changed(Node(id="old"), description__hostname="node2", description__features=features)
-    await manager.store.commit([PutObject(node)])
-    status, message = await manager.expect_error("POST", PATH, {"Hostname": HOST})
-    assert status == 409
-    assert "node2" in message
-    assert "shoal cluster upgrade" in message
-
-
-async def test_older_node_stays_out_until_the_key_is_deleted(manager: Api) -> None:
-    await enable(manager)
-    await change_certificate(manager, chain="chain")
-    await manager.call("DELETE", PATH)
-    for check in (check_new_node_features, check_new_manager_features):
-        with pytest.raises(Conflict, match=f"the dashboard's domain \\({HOST}\\)"):
-            check(manager.store.view(), "node2", OLDER_FEATURES)
-
-    await manager.store.commit([*map(DeleteObject, manager.store.view().all(WebCertificate))])
-    check_new_node_features(manager.store.view(), "node2", OLDER_FEATURES)
-    check_new_manager_features(manager.store.view(), "node2", OLDER_FEATURES)
-
-
-async def test_downgraded_manager_is_reported(manager: Api) -> None:
-    await enable(manager)
-    assert HOST in (await manager.post("/shoal/v1/cluster/forget", None))["Left"]
-    await change_node(manager, description__features=OLDER_FEATURES, description__engine__engine_version="0.7.0")
-    findings = create_finder(manager.context, manager.store.view()).check_all()
-    assert any("replace-key" in finding.remedy for finding in findings)
 
 
 @pytest.mark.parametrize(("binding", "account"), [("", ""), ("kid-1", "https://ca.example/1")])

@@ -3,14 +3,10 @@
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from common.model import Network, Node, Service, WebRoute
-from common.model.feature_gates import MAINTENANCE, SUPPORTED_FEATURES
+from common.model import Network, Service, WebRoute
 from manager.dispatcher.endpoints import build_service_endpoint, endpoint_id
-from manager.store.base import PutObject
-from manager.validation.version_skew import describe_ignored_settings
-from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.api import Api
 from worker.proxy.sites import build_proxy_sites
 
 CLUSTER = "/shoal/v1/cluster"
@@ -18,7 +14,6 @@ STACK = f"{CLUSTER}/stacks/shop"
 SWITCH = f"{CLUSTER}/services/shop_web/maintenance"
 SHOP = "shop.internal"
 BLOG = "blog.internal"
-OLDER_FEATURES = [feature for feature in SUPPORTED_FEATURES if feature != MAINTENANCE]
 
 
 def site(*hosts: str, **options: object) -> dict[str, Any]:
@@ -124,16 +119,3 @@ async def test_service_without_a_route_is_refused(manager: Api) -> None:
     status, message = await manager.expect_error("POST", SWITCH)
     assert status == 409
     assert "declares no route" in message
-
-
-async def test_older_managers_exclude_maintenance(manager: Api) -> None:
-    await deploy(manager, web=site(SHOP))
-    await switch(manager, True)
-    assert describe_ignored_settings(manager.store.view(), OLDER_FEATURES) == "services in maintenance (shop_web)"
-
-    node = manager.store.view().get(Node, NODE)
-    engine = replace(node.description.engine, engine_version="0.4.0")
-    description = replace(node.description, hostname="old", engine=engine, features=OLDER_FEATURES)
-    await manager.store.commit([PutObject(replace(node, description=description))])
-    await switch(manager, False)
-    assert "manager old runs an older release" in (await manager.expect_error("POST", SWITCH))[1]

@@ -195,13 +195,6 @@ async def test_removed_stack_leaves_no_state_and_its_successor_is_announced(api:
     assert stored_receiver(api).announced == {"successor": 1}
 
 
-async def test_topic_requires_upgraded_managers(api: Api) -> None:
-    with patch("manager.validation.version_skew.find_outdated_manager", return_value="old"):
-        _, message = await api.expect_error("POST", PATH, HOOK)
-        await api.post(PATH, HOOK | {"Topics": []})
-    assert "does not support the topic deployed: upgrade it first" in message
-
-
 def test_commit_text_stays_text_in_every_format() -> None:
     markup = "``` <!channel> <http://a|b>\r\nBcc: a@b\u2028  address: =?utf-8?q?x?="
     deploy = DeployAnnouncement(

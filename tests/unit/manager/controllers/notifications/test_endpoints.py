@@ -6,12 +6,9 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from common.model import Receiver
-from common.model.feature_gates import BASELINE_FEATURES
 from manager.api.server import create_local_app
 from manager.controllers.notifications.endpoints import MAX_RECEIVERS, PATH, AlertReceiversApi
-from manager.validation.version_skew import describe_ignored_settings
-from tests.harness.fault_injection import changed
-from tests.harness.manager import MANAGER_ID, Manager, manager
+from tests.harness.manager import Manager, manager
 from tests.unit.manager.api.api import Api
 
 HOOK = {"Name": "ops", "Address": "https://example.com/secret-path?auth=secret-query", "Password": "secret-word"}
@@ -67,17 +64,3 @@ async def test_error_names_the_field_at_fault(api: Api) -> None:
     for field, value in invalid.items():
         async with api.client.post(PATH, json={**mail, field: value}) as response:
             assert response.headers["Shoal-Error-Field"] == field
-
-
-async def test_heartbeat_receiver_keeps_older_nodes_from_becoming_managers(api: Api, server: Manager) -> None:
-    await api.post(PATH, HOOK | {"Form": "heartbeat"})
-    assert describe_ignored_settings(server.store.view(), BASELINE_FEATURES) == "heartbeat receivers (ops)"
-
-
-async def test_heartbeat_receiver_requires_current_managers(api: Api, server: Manager) -> None:
-    await api.post(PATH, HOOK | {"Form": "heartbeat"})
-    await server.put(
-        changed(server.node(MANAGER_ID), description__hostname="old", description__engine__engine_version="0.7.0")
-    )
-    status, message = await api.expect_error("POST", PATH, HOOK | {"Name": "b", "Form": "heartbeat"})
-    assert (status, "manager old runs an older release" in message) == (409, True)

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Coroutine, Sequence
-from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
@@ -24,8 +23,7 @@ from common.model import (
     UserSpec,
 )
 from common.model.node import NodeStatus
-from common.protocol import wire
-from common.protocol.checkup import ERROR, WARNING, DoctorFinding
+from common.protocol.checkup import WARNING, DoctorFinding, select_failed_checks
 from manager.controllers.notifications import notifier
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.destination import NotificationDestination
@@ -37,23 +35,15 @@ from tests.harness.manager import Manager, manager
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 
-DISK = DoctorFinding(level=WARNING, topic="disk", text="only 3 % is free")
+FAILED_CHECKS = [*select_failed_checks([DoctorFinding(level=WARNING, topic="disk", text="only 3 % is free")])]
 NODES = [
-    Node(id=id, description=NodeDescription(hostname=id), status=NodeStatus(state=state))
-    for id, state in (("n1", "ready"), ("n2", "down"), ("old", "ready"))
+    Node(
+        id="n1",
+        description=NodeDescription(hostname="n1", failed_checks=FAILED_CHECKS),
+        status=NodeStatus(state="ready"),
+    ),
+    Node(id="n2", description=NodeDescription(hostname="n2"), status=NodeStatus(state="down")),
 ]
-
-
-class FakeDispatcher:
-    """A fake dispatcher: n1 returns a full doctor report, and other nodes return only a network report."""
-
-    def __init__(self) -> None:
-        self.findings = [DoctorFinding(level=ERROR, topic="clock", text="late"), DISK]
-
-    async def check_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
-        if node_id != "n1":
-            return wire.NetworkReport(id="")
-        return wire.NetworkReport(id="", findings=self.findings, finished_at=1.0)
 
 
 class FakeSender:
@@ -68,22 +58,15 @@ class FakeSender:
         return "ok"
 
 
-def context(server: Manager) -> Any:
-    nodes: Any = FakeDispatcher()
-    return replace(server.context, dispatcher=nodes)
-
-
 async def test_alerts_track_service_and_node_changes() -> None:
     paused = UpdateStatus(state="paused", message="update paused due to failure")
     async with manager() as server:
         await server.put(*NODES, Service(id="s", spec=ServiceSpec(name="web"), update_status=paused))
-        tracker = AlertTracker(context(server))
-        await tracker.poll_nodes()
+        tracker = AlertTracker(server.context)
         alerts = tracker.current_alerts()
         assert {*alerts} == {"services web", "nodes n2", "disk n1"}
         assert alerts["services web"].text.endswith(paused.message)
         assert alerts["disk n1"].text == "node n1: only 3 % is free"
-        assert tracker.reporting_nodes() == {"n1"}
         service = server.store.view().get(Service, "s")
         assert service is not None
         await server.store.commit([DeleteObject(service)])
@@ -101,19 +84,16 @@ async def test_each_expiring_credential_has_an_alert_until_it_is_replaced() -> N
         await server.put(
             User(id="u", spec=UserSpec(name="ci"), tokens=[token(b"a", 27, 3), token(b"b", 30, -1), *ignored])
         )
-        tracker = AlertTracker(context(server))
+        tracker = AlertTracker(server.context)
         texts = sorted(alert.text for alert in tracker.current_alerts().values())
         assert texts == ["token 61 of user ci expires in 3 days", "token 62 of user ci has expired"]
 
         await server.put(changed(server.store.view().get(User, "u"), tokens=ignored))
-        await tracker.poll_nodes()
         assert not tracker.current_alerts()
 
 
 def run_notifier(server: Manager, sender: FakeSender) -> Coroutine[Any, Any, None]:
-    return run_controllers(
-        server.store, lambda: [AlertRecorder(context(server)), AlertNotifier(context(server), sender)]
-    )
+    return run_controllers(server.store, lambda: [AlertRecorder(server.context), AlertNotifier(server.context, sender)])
 
 
 async def add_receiver(server: Manager, topic: str) -> None:
