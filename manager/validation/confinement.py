@@ -74,7 +74,7 @@ def _authorize_deploy_user(view: StoreView, changes: Sequence[Change], identity:
     for change in changes:
         kind: type[Any] = type(change.object)
         before = view.get(kind, change.object.id)
-        if _records_own_former_mounts(before, change, identity) or _deletes_own_pin(change, identity):
+        if _records_own_former_mounts(before, change, identity) or _changes_own_pin(before, change, identity):
             continue
         if before is not None:
             policy.check_owner(before)
@@ -83,12 +83,12 @@ def _authorize_deploy_user(view: StoreView, changes: Sequence[Change], identity:
             policy.check_settings(change.object)
 
 
-def _deletes_own_pin(change: Change, identity: Caller) -> bool:
-    """Return whether the change deletes a pin that `down --volumes` of the caller's stack makes obsolete."""
-    match change:
-        case DeleteObject(object=SlotPin() as pin):
-            return identity.has_stack(pin.stack) and not pin.local_paths
-    return False
+def _changes_own_pin(before: StoredObject | None, change: Change, identity: Caller) -> bool:
+    """Return whether the change creates or deletes a pin of the caller's stack that locates no host path."""
+    pin = change.object
+    if not isinstance(pin, SlotPin) or not identity.has_stack(pin.stack) or pin.local_paths:
+        return False
+    return before is None or isinstance(change, DeleteObject)
 
 
 def _records_own_former_mounts(before: StoredObject | None, change: Change, identity: Caller) -> bool:
