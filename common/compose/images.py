@@ -55,7 +55,7 @@ def mounted_image_names(service: Mapping[str, Any]) -> list[str]:
 
 
 def code_input_key(service: str) -> str:
-    """Return the key of a published image's code digest in `build_inputs`. Clients up to 0.4.0 read the service's own key."""
+    """Return the key of a published image's code digest in `build_inputs`."""
     return f"{service}/code"
 
 

@@ -24,7 +24,7 @@ NO_AUTOMATIC_ROUTE_LABEL = "shoal.no-automatic-route"  # on a service with `web:
 EXPOSE_LABEL = "shoal.expose"  # on a service: the TCP port for routes that name none, instead of the image's
 EXTENSION_KEY = "x-shoal"
 PINNED_NODE_KEY = "x-shoal-place"  # {"id": node the service is pinned to, "reason": explanation}
-# Normalization adds this to EXTENSION_KEY. Managers before 0.6.0 reject it, but would ignore `network_mode: service:NAME`.
+# Normalization adds this to EXTENSION_KEY. It has no effect, but without it an unchanged project would differ from its revision.
 SHARED_NETWORK_KEY = "requires_development_node"
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
 LOCAL_NETWORKS = ("bridge", "host", "none")  # networks that exist separately on every node

@@ -83,13 +83,6 @@ def labels_for_node(service_labels: dict[str, str], *, is_development: bool) -> 
     return service_labels
 
 
-def labels_for_older_worker(service_labels: dict[str, str]) -> dict[str, str]:
-    """Return the labels for a worker of version 0.2.0 or earlier, which retains data only as part of Compose's behavior."""
-    if RETAINS_DATA_LABEL in service_labels:
-        return {**service_labels, COMPOSE_MODE_LABEL: "true"}
-    return service_labels
-
-
 def ready_timeout(service_labels: Mapping[str, str] | None) -> int:
     """Return the seconds that a new task has to become ready."""
     return parse_ready_timeout((service_labels or {}).get(READY_TIMEOUT_LABEL, "")) or DEFAULT_READY_TIMEOUT

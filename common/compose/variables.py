@@ -10,7 +10,7 @@ import hashlib
 import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from common.compose.ciphertext import has_ciphertext
 from common.errors import InvalidArgument
@@ -77,17 +77,17 @@ class StoredVariables(NamedTuple):
     """Holds the response of GET /shoal/v1/cluster/stacks/{name}/variables/values?files=1.
 
     - `values`: the expanded values by key.
-    - `inherited`: by service, the project variables that stand in for a missing env file. It is None while a manager runs 0.3.0.
+    - `inherited`: by service, the project variables that stand in for a missing env file.
     - `local_digests`: by key, the digests of the deployed values that came from a checkout or a shell.
     - `deployed`: by object, where its deployed settings came from (manager/stacks/checkouts/deployed_sources.py).
     - `former`: the same from before `shoal down`, for the objects that have not been deployed since.
     - `unset_at_removal`: the variables that the stack referred to, but had no value for, at the last `shoal down`.
     - `shared_with`: None, unless the project variables stand in for env files. It then lists the services that are known to rely on it.
-    - `references`: by plain key, the plain keys that a value follows. It is None while a manager runs a version before 0.5.0.
+    - `references`: by plain key, the plain keys that a value follows.
     - `unused`: only filled in with `unused=1`.
     - `unstorable`: by env file, the server's variables that `up --import` skips. Only the client fills it in.
-    - `empty_files`: the env files that were imported without variables. It is None while a manager runs a version before 0.6.0.
-    - `revision_id`: identifies the revision that `local_digests` and `deployed` describe. Managers before 0.6.0 send none.
+    - `empty_files`: the env files that were imported without variables.
+    - `revision_id`: identifies the revision that `local_digests` and `deployed` describe. It is None without a response.
     - `preview_group`: set if the stack is a preview, whose `values` then include the inherited ones.
     - `is_preview_group`: the name is that of a group, and not of a stack.
     - `is_preview_removing`: the response describes a former preview of this name, which is being removed.
@@ -97,16 +97,16 @@ class StoredVariables(NamedTuple):
     """
 
     values: Mapping[str, str] = {}
-    inherited: Mapping[str, Collection[str]] | None = {}
+    inherited: Mapping[str, Collection[str]] = {}
     local_digests: Mapping[str, Collection[str]] = {}
     deployed: Mapping[str, Mapping[str, Any]] = {}
     shared_with: Collection[str] | None = None
-    references: Mapping[str, Collection[str]] | None = None
+    references: Mapping[str, Collection[str]] = {}
     unused: UnusedVariables = UnusedVariables()
     former: Mapping[str, Mapping[str, Any]] = {}
     unset_at_removal: Sequence[str] = ()
     unstorable: Mapping[str, Mapping[str, str]] = {}
-    empty_files: Sequence[str] | None = None
+    empty_files: Sequence[str] = ()
     revision_id: str | None = None
     preview_group: str = ""
     is_preview_group: bool = False
@@ -117,25 +117,23 @@ class StoredVariables(NamedTuple):
 
     @classmethod
     def from_json(cls, body: StoredVariablesJson) -> StoredVariables:
-        if not isinstance(body.get("Values"), dict):  # 0.3.0 returns only the values
-            return cls(cast("Mapping[str, str]", body), inherited=None)
         return cls(
             body["Values"],
-            body["Inherited"],
+            body["Inherited"] or {},
             body["LocalDigests"],
-            deployed=body.get("Deployed", {}),
-            former=body.get("Former", {}),
-            unset_at_removal=body.get("UnsetAtRemoval", ()),
-            shared_with=body.get("SharedWith"),
-            references=body.get("References"),
-            empty_files=body.get("EmptyFiles"),
-            revision_id=body.get("RevisionID"),
-            unused=UnusedVariables(body.get("Unused", ()), body.get("EnvFiles", {})),
-            preview_group=body.get("PreviewGroup", ""),
-            is_preview_group=body.get("IsPreviewGroup", False),
-            is_preview_removing=body.get("IsPreviewRemoving", False),
-            is_strict=body.get("IsStrict", False),
-            checked_paths=body.get("CheckedPaths", {}),
+            deployed=body["Deployed"],
+            former=body["Former"],
+            unset_at_removal=body["UnsetAtRemoval"],
+            shared_with=body["SharedWith"],
+            references=body["References"] or {},
+            empty_files=body["EmptyFiles"] or (),
+            revision_id=body["RevisionID"],
+            unused=UnusedVariables(body["Unused"], body["EnvFiles"]),
+            preview_group=body["PreviewGroup"],
+            is_preview_group=body["IsPreviewGroup"],
+            is_preview_removing=body["IsPreviewRemoving"],
+            is_strict=body["IsStrict"],
+            checked_paths=body["CheckedPaths"],
         )
 
     def to_json(self) -> StoredVariablesJson:
@@ -174,11 +172,9 @@ class StoredVariables(NamedTuple):
         )
 
     def has_empty_file(self, file: str) -> bool:
-        return file in (self.empty_files or ())
+        return file in self.empty_files
 
     def inherited_by(self, service: str) -> Collection[str]:
-        if self.inherited is None:
-            return self.values
         return self.inherited.get(service, ())
 
 

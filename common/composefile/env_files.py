@@ -109,7 +109,7 @@ def find_inherited_names(service: str, compose: MergedComposeFiles) -> Collectio
     whose files it lists too, so that another file never receives them.
     """
     stored = compose.variables.stored
-    if stored.inherited is None or stored.shared_with is None or service in stored.inherited:
+    if stored.shared_with is None or service in stored.inherited:
         return stored.inherited_by(service)
 
     files = _find_unstored_files(service, compose)

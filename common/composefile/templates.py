@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from common.compose.names import EXTENSION_KEY, Sections
 from common.compose.spelling import with_current_key_names
 from common.compose.variables import DOTENV, ENV_FILE_USE, PROJECT_TEMPLATE, SELECTION_VARIABLES
 from common.composefile.dotenv import find_dotenv_references
-from common.composefile.env_files import EnvFile, find_inherited_names, read_env_files
+from common.composefile.env_files import find_inherited_names, read_env_files
 from common.composefile.load import MergedComposeFiles
 from common.composefile.variable_uses import VariableUse, find_variable_uses
 
@@ -74,13 +74,9 @@ def _is_applied_by_managers(path: Sequence[str]) -> bool:
 
 
 def _add_env_files(template: dict[str, Any], service: str, compose: MergedComposeFiles) -> None:
-    stored = compose.variables.stored
     files = [*read_env_files(service, compose)]
     if files:
         template["Settings"]["environment"] = compose.uninterpolated.sections["services"][service].get("environment")
-    if stored.inherited is None:
-        _add_env_files_for_older_managers(template, files, stored.values)
-        return
 
     template["Files"] = [
         {
@@ -93,16 +89,3 @@ def _add_env_files(template: dict[str, Any], service: str, compose: MergedCompos
     ]
     can_inherit = any(not file.is_imported and file.name != DOTENV for file, _ in files)
     template["Inherited"] = sorted(find_inherited_names(service, compose)) if can_inherit else []
-
-
-def _add_env_files_for_older_managers(
-    template: dict[str, Any], files: Sequence[tuple[EnvFile, dict[str, str]]], stored: Mapping[str, str]
-) -> None:
-    contents: list[dict[str, str] | None] = []
-    for file, values in files:
-        contents.append(values)
-        if file.name == DOTENV or not file.is_read:
-            contents.append(None)
-    if None in contents:
-        template["EnvFiles"] = contents
-        template["Stored"] = {**stored}

@@ -13,7 +13,7 @@ def service_anonymous_volume_pattern(service: str) -> str:
 
 
 def attached_volume_pattern(service: str, service_id: str) -> str:
-    """Return the pattern for the volumes that are attached to some slots. On nodes of 0.5.0 or earlier, it matches nothing."""
+    """Return the pattern for the volumes that are attached to some slots."""
     return f"{service}.{service_id}.*"
 
 

@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 
-from cli.api.errors import CliError
 from cli.api.node_info import is_development_node
 from cli.commands.node.rebalance import BALANCE_PATH as BALANCE
 from cli.commands.swarm.current import manager_address, show_unlock_key, update_swarm
@@ -179,10 +178,6 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
             node_id = session.client.post("/swarm/init", request)
     print(f"Swarm initialized: current node ({node_id}) is now a manager.\n")
     swarm = session.client.get("/swarm")
-    if encryption == "on" and not swarm.get("DataPathEncryption"):
-        raise CliError(
-            "the daemon runs an older release that ignores --data-path-encryption: upgrade it, then use `shoal swarm update`"
-        )
     if is_development_node(session.client.get("/info")):
         print("This is a development node, so no other node can join it.")
     else:

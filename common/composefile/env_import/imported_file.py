@@ -107,17 +107,9 @@ class ImportedFile:
             )
 
     def build_update(self, stored: StoredVariables, report: ReportNote) -> dict[str, Any]:
-        """Return the JSON form of a VariablesUpdate. Warn if the managers cannot keep the references."""
-        update: dict[str, Any] = {"Set": self.values, "File": self.name}
+        """Return the JSON form of a VariablesUpdate."""
         expressions = {name: self._lines[name].to_json() for name in self.values if self._lines[name].keys}
-        if stored.references is not None:
-            update["Expressions"] = expressions
-        elif expressions:
-            report(
-                f"WARNING: a manager runs an older release, so the references in {', '.join(expressions)} are expanded only once: "
-                "import the file again after upgrading"
-            )
-        return update
+        return {"Set": self.values, "File": self.name, "Expressions": expressions}
 
     def _expand_line(self, entry: DotenvEntry, own: dict[str, str]) -> _ExpandedLine:
         """`own` has the values that other lines of the file supply."""

@@ -48,8 +48,7 @@ def match_file_name(path: str, listed: Collection[str], stored: StoredVariables)
 
 
 def accepts_empty_file(target: ImportTarget, stored: StoredVariables) -> bool:
-    is_new_file = bool(target.name) and not variables_of_file(stored.values, target.name)
-    return is_new_file and stored.empty_files is not None
+    return bool(target.name) and not variables_of_file(stored.values, target.name)
 
 
 def choose_stored_file(

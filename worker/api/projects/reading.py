@@ -54,7 +54,7 @@ def read_compose_project(
 ) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
     reader = ProjectFileReader()
-    stored_variables = StoredVariables.from_json(cast(StoredVariablesJson, stored))
+    stored_variables = StoredVariables.from_json(cast(StoredVariablesJson, stored)) if stored else StoredVariables()
     variables = read_project_variables(reader, os.path.dirname(path), stored_variables, shell={})
     base = msgspec.convert(stored.get("Editable", {}), EditableRevision)
     layers = variables.layers._replace(dotenv={**variables.layers.dotenv, **base.defaults}, shell=base.overrides)

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
-from common.compose.runtime_policy import RETAINING_SWARM_POLICY, SWARM_POLICY, labels_for_older_worker, runtime_policy
+from common.compose.names import STACK_LABEL
+from common.compose.runtime_policy import RETAINING_SWARM_POLICY, SWARM_POLICY, runtime_policy
 from common.model import Service, Task
 from manager.state.services.update_order import starts_replacement_first
 from tests.unit.manager.api.api import Api
@@ -31,7 +31,6 @@ async def test_other_clients_keep_data_retention_but_get_swarm_behavior(manager:
     await up(manager, mount)
     await deploy(manager, {"db": {"volumes": [mount]}}, **SECTIONS)
     assert runtime_policy(stored(manager).spec.labels) == RETAINING_SWARM_POLICY
-    assert COMPOSE_MODE_LABEL in labels_for_older_worker(stored(manager).spec.labels)
 
     current = await manager.get("/services/shop_db")
     spec = {**current["Spec"], "Labels": {STACK_LABEL: "shop"}}
