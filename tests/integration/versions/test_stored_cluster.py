@@ -23,7 +23,7 @@ from cryptography import x509
 from common.identity.file import NodeIdentityFile
 from common.protocol import cluster_backup
 from examples.lab.host import SOCKET, Host
-from examples.lab.layout import OUTSIDE
+from examples.lab.layout import OUTSIDE, LabError
 from manager.log_backend import raft_log_encryption_keys
 from manager.store import codec
 from manager.store.raft.core import RaftEntryKind, RaftMemberConfig
@@ -403,6 +403,40 @@ def test_backend_behind_a_proxy_can_be_updated(recording: Recording, stored: Sto
     stored.manager.shoal("up", "--wait", "-p", "forum", "-f", str(file))
     assert "REVISION=3" in read_task_file(stored.manager, "forum_app", "/proc/self/environ")
     assert service_containers(stored.manager, "forum_proxy") == proxy
+
+
+def test_stored_spellings_keep_their_meaning_through_every_change(recording: Recording, stored: StoredCluster) -> None:
+    skip_without_service(recording, "vault_keyed")
+
+    def fetch_page(name: str, path: str, *options: str) -> str:
+        resolve = ("--resolve", f"{name}.localhost:443:{stored.manager.ip}")
+        return stored.fetch(f"https://{name}.localhost{path}", "--insecure", *resolve, *options)
+
+    def assert_is_protected(variable: str) -> None:
+        for name in ("labeled", "keyed"):
+            stored.wait_for(
+                f"{name} has {variable}",
+                lambda name=name: variable in read_task_file(stored.manager, f"vault_{name}", "/proc/self/environ"),
+            )
+            stored.wait_for(
+                "the route accepts the password",
+                lambda name=name: fetch_page(name, "/data/seed", "--user", make_cluster.VAULT_LOGIN),
+            )
+            with pytest.raises(LabError, match="401"):
+                fetch_page(name, "/data/seed")
+            spec = call_host_api(stored.manager, f"/services/vault_{name}")["Spec"]
+            [mount] = spec["TaskTemplate"]["ContainerSpec"]["Mounts"]
+            assert mount["VolumeOptions"]["Labels"]["shoal.after"] == "never"
+
+    assert_is_protected("REVISION=2")
+    stored.manager.shoal("stack", "rollback", "--detach", "--to", "1", "vault")
+    assert_is_protected("REVISION=1")
+    stored.manager.shoal("env", "set", "-p", "vault", "TITLE=second", "--apply")
+    assert_is_protected("TITLE=second")
+    update = ("service", "update", "--detach", "--no-resolve-image", "--env-add", "UPDATED=yes")
+    stored.manager.shoal(*update, "vault_keyed")
+    stored.manager.docker(*update, "vault_labeled")
+    assert_is_protected("UPDATED=yes")
 
 
 def test_imported_stack_has_its_data(recording: Recording, stored: StoredCluster) -> None:
