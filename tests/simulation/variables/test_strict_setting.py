@@ -17,7 +17,7 @@ def project(laptop: Checkout) -> None:
 
 def test_setting_precedes_the_first_deploy_without_creating_a_stack(laptop: Checkout) -> None:
     assert laptop.shoal("stack strict") == "off\n"
-    assert "clients before Shoal 0.8.0 ignore" in laptop.shoal("stack strict on")
+    assert "Stack shop is strict." in laptop.shoal("stack strict on")
 
     assert laptop.shoal("stack strict shop") == "on\n"
     assert laptop.shoal("stack strict other") == "off\n"

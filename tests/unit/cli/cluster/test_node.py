@@ -23,7 +23,7 @@ def node(id: str, state: str = "ready") -> dict[str, Any]:
 
 
 def test_stats_show_cpu_memory_and_disk_usage(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """The first sample has no rates yet, and a node on an older release reports no disk usage."""
+    """The first sample has no rates yet, and one node reports no disk usage."""
     samples = [
         {"nodes": {}, "disks": {"a": [GIB, 3 * GIB]}},
         {"nodes": {"a": [1.0, 2 * GIB]}, "disks": {"a": [GIB, 3 * GIB]}},
