@@ -1,9 +1,10 @@
 """Serves the real manager API from a simulated world, with stand-ins for the few routes of `shoald` that the commands use."""
 
 import asyncio
+import gzip
 import io
 import posixpath
-import tarfile
+from base64 import b64encode
 
 from aiohttp import web
 
@@ -12,6 +13,13 @@ from common.auth.caller import DEPLOY, current_caller
 from common.model.volume_restore import STOPPING, VolumeRestore
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.usage import TRACKED, USAGE_FIELD, WRITTEN
+from common.protocol.content_transfer import (
+    FILES_FROM_CONTENT_PATH,
+    MISSING_CONTENT_PATH,
+    PREFIX_SIZE,
+    decode_tree_entry,
+    encode_bitmap,
+)
 from common.protocol.project_files_api import FIND_DIRECTORIES_PATH
 from manager.api.routes import routes
 from manager.api.server import create_local_app
@@ -97,6 +105,19 @@ def _respond_with(body: object):
     return handler
 
 
+def _decode_transfer(body: bytes) -> dict[str, bytes]:
+    """Return the content of each file, by name, from a transfer that omits none."""
+    stream = io.BytesIO(gzip.decompress(body))
+
+    def read_record() -> bytes:
+        return stream.read(int.from_bytes(stream.read(4), "big"))
+
+    entries = [*map(decode_tree_entry, iter(read_record, b""))]
+    sizes = {entry.digest: entry.size for entry in entries}
+    contents = {digest: stream.read(sizes[digest]) for digest in iter(read_record, b"")}
+    return {entry.name: contents.get(entry.digest, b"") for entry in entries}
+
+
 class SimulatedDaemon:
     def __init__(self, world: World) -> None:
         self._world = world
@@ -121,7 +142,9 @@ class SimulatedDaemon:
             web.post("/containers/{id}/restart", _respond_with({})),
             web.get("/containers/json", _respond_with([])),
             web.get("/containers/{id}/json", _respond_with({"State": {}})),
-            web.post("/shoal/v1/stacks/{name}/files", self._store_files),
+            web.post("/shoal/v1/cluster/stacks/{name}/follow/name", self._find_followed_name),
+            web.post(MISSING_CONTENT_PATH, self._find_missing_content),
+            web.post(FILES_FROM_CONTENT_PATH, self._store_files),
             web.post("/shoal/v1/stacks/{name}/files/check", self._check_files),
             web.get(FIND_DIRECTORIES_PATH, self._find_directories),
             web.post("/shoal/v1/volumes/backup", self._back_up),
@@ -140,9 +163,20 @@ class SimulatedDaemon:
     async def _return_no_logs(self, request: web.Request) -> web.Response:
         return web.Response()
 
+    async def _find_followed_name(self, request: web.Request) -> web.Response:
+        """Keep the name of the repository, and report no files."""
+        return http.json_response({"Name": request.match_info["name"], "Files": [], "NewOverrideFile": ""})
+
+    async def _find_missing_content(self, request: web.Request) -> web.Response:
+        """Request all files of a project's path. The simulated builder accepts only archives."""
+        if not request.query["tree"].startswith("path "):
+            raise web.HTTPNotFound
+        count = len(await request.read()) // PREFIX_SIZE
+        return http.json_response({"Missing": b64encode(encode_bitmap([True] * count)).decode()})
+
     async def _store_files(self, request: web.Request) -> web.Response:
-        with tarfile.open(fileobj=io.BytesIO(await request.read())) as archive:
-            self._world.uploaded_files[request.query["tag"]] = archive.extractfile("content/release").read().decode()
+        files = _decode_transfer(await request.read())
+        self._world.uploaded_files[request.query["tag"]] = files["content/release"].decode()
         return web.Response(status=201)
 
     async def _check_files(self, request: web.Request) -> web.Response:
