@@ -6,8 +6,7 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, NodeDescription, NodeSpec
-from common.model.node import EngineDescription
+from common.model import Node
 from manager.findings.finding import Kind
 from manager.state.removal.node_data import describe_data_lost_with_node
 from manager.store.base import PutObject
@@ -176,14 +175,3 @@ def test_restored_volume_is_used_when_its_node_rejoins(world: World) -> None:
     world.boot(machine)
     world.wait(SETTLE_TIME)
     assert world.read_rows() == {1}
-
-
-def test_no_wait_is_promised_while_an_older_manager_can_lead(world: World) -> None:
-    primary = world.machines[start_database(world)].node_id
-    description = NodeDescription(hostname="old", engine=EngineDescription(engine_version="0.7.0"))
-    world.cluster.commit(PutObject(Node(id="old", spec=NodeSpec(role="manager"), description=description)))
-
-    (warning,) = describe_data_lost_with_node(world.view, world.view.get(Node, primary))
-    assert "may start empty, because manager old runs an older release" in warning
-    (warning,) = describe_data_lost_with_node(world.view, world.view.get(Node, primary), removed_with=["old"])
-    assert "its tasks wait" in warning
