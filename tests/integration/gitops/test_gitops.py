@@ -216,3 +216,15 @@ def test_each_commit_is_deployed_once_across_leader_changes(
     assert other.shoal("stack", "follow", "--stop", "shop").returncode == 0
     assert "Following" not in other.shoal("stack", "history", "shop").stderr
     assert not [file for first in cluster.daemons for file in files_containing(first.directory, TOKEN.encode())]
+
+
+def test_commit_with_an_old_spelling_fails_with_its_file_and_line(
+    cluster: DaemonCluster, repository: tuple[GitRepository, str]
+) -> None:
+    (source, url), leader = repository, cluster.leader(cluster[1])
+    source.commit({"compose.yaml": "services:\n  web:\n    image: app\n    x-shoal: {one_by_one: true}"})
+    expected = "compose.yaml, line 4: services.web.x-shoal: one_by_one was renamed: use ordered_start"
+
+    leader.shoal("stack", "follow", "-p", "renamed", url)
+    until(lambda: expected in leader.shoal("stack", "history", "renamed").stderr, "the error is reported", every=0.1)
+    assert leader.shoal("stack", "follow", "--stop", "renamed").returncode == 0
