@@ -285,7 +285,6 @@ GET    /shoal/v1/cluster/watch                       deploy view         manager
 GET    /shoal/v1/address                                                 tunnel
 GET    /shoal/v1/cluster/api
 POST   /shoal/v1/cluster/api
-POST   /shoal/v1/build
 POST   /shoal/v1/build/agent                         deploy
 POST   /shoal/v1/content/build                       deploy
 POST   /shoal/v1/content/files                       deploy
