@@ -203,7 +203,7 @@ class SimulatedDaemon:
         node_id = volume.placement.primary
         restore = VolumeRestore(id=world.new_id(), volume=volume.name, node_id=node_id, snapshot="1", state=STOPPING)
         world.commit(*begin_restore(world.view, restore))
-        return http.json_response({"ID": restore.id, "Time": world.now})
+        return http.json_response({"ID": restore.id, "Time": world.now, "Warnings": []})
 
     def respond(self, request: bytes) -> bytes:
         """Reuse the response to a GET until another method is used or time passes, which it does with every commit."""

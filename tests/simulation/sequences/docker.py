@@ -15,7 +15,7 @@ from common.model.compose_import import (
     ComposeNetwork,
     FoundComposeProject,
 )
-from common.protocol.compose_import_api import ADVANCE_IMPORT_PATH, ImportReport
+from common.protocol.compose_import_api import ADVANCE_IMPORT_PATH, ENV_FILES_PATH, ImportReport
 from manager.stacks.compose_import.transitions import advance_import, needs_node
 from manager.state.stacks.compose_imports import active_imports
 from tests.simulation.sequences.invariants import require
@@ -46,7 +46,10 @@ class SimulatedDocker:
         self._found.clear()
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.post(ADVANCE_IMPORT_PATH, self._measure)]
+        return [web.post(ADVANCE_IMPORT_PATH, self._measure), web.get(ENV_FILES_PATH, self._return_no_env_files)]
+
+    async def _return_no_env_files(self, request: web.Request) -> web.Response:
+        return http.json_response([])
 
     async def _measure(self, request: web.Request) -> web.Response:
         record = await http.read_json(request, ComposeImport)
