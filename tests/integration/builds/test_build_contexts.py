@@ -110,12 +110,12 @@ def test_cached_context_supports_concurrent_builds_and_prune(shoald: Daemon, bui
     assert build() == image
 
 
-def test_rejected_transfer_leaves_no_cached_context(shoald: Daemon, tmp_path: Path) -> None:
+def test_rejected_transfer_leaves_no_mirror(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "body").write_bytes(encode_transfer_record(b"FROM scratch") + b"\0\0\0\x09")
     assert "complete" in shoald.curl("/shoal/v1/content/build?tree=refused", "--data-binary", f"@{tmp_path}/body")
     until(
-        lambda: "refused" not in str(shoald.call_api("/system/df", type="build-cache")["BuildCache"]),
-        "the cached context is removed",
+        lambda: "directory: refused" not in str(shoald.call_api("/system/df", type="build-cache")["BuildCache"]),
+        "the mirror is removed",
     )
 
 

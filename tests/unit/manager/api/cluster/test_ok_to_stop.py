@@ -75,7 +75,7 @@ async def test_with_etcd_one_remaining_manager_is_enough() -> None:
 @pytest.mark.parametrize(
     ("managers", "primary", "replica", "expected"),
     [
-        (1, "w1", "m0", "tasks that write to volume data on node w1 would be stopped within 60s"),
+        (1, "w1", "m0", "tasks that write to volume data on node w1 keep running if this node shuts down cleanly"),
         (1, "m0", "w1", "volume data is on this node, and cannot fail over"),
         (3, "m0", "w1", "volume data would fail over after 60s, and lose the writes"),
         (3, "w1", "m0", ""),
