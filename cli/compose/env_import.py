@@ -33,7 +33,7 @@ def read_import_update(path: str, target: ImportTarget, stored: StoredVariables,
     _report_copied_values(file)
     _report_replaced_values(file, stored)
     file.warn_about_split_values(print_import_note)
-    return file.build_update(stored, print_import_note)
+    return file.build_update()
 
 
 def _report_copied_values(file: ImportedFile) -> None:

@@ -119,14 +119,14 @@ class StoredVariables(NamedTuple):
     def from_json(cls, body: StoredVariablesJson) -> StoredVariables:
         return cls(
             body["Values"],
-            body["Inherited"] or {},
+            body["Inherited"],
             body["LocalDigests"],
             deployed=body["Deployed"],
             former=body["Former"],
             unset_at_removal=body["UnsetAtRemoval"],
             shared_with=body["SharedWith"],
-            references=body["References"] or {},
-            empty_files=body["EmptyFiles"] or (),
+            references=body["References"],
+            empty_files=body["EmptyFiles"],
             revision_id=body["RevisionID"],
             unused=UnusedVariables(body["Unused"], body["EnvFiles"]),
             preview_group=body["PreviewGroup"],

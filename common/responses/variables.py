@@ -31,15 +31,15 @@ class StoredVariablesJson(TypedDict):
     """Describes the response of GET /cluster/stacks/{name}/variables/values?files=1: see StoredVariables."""
 
     Values: Mapping[str, str]
-    Inherited: Mapping[str, Collection[str]] | None
+    Inherited: Mapping[str, Collection[str]]
     LocalDigests: Mapping[str, Collection[str]]
     Deployed: Mapping[str, Mapping[str, Any]]
     Former: Mapping[str, Mapping[str, Any]]
     UnsetAtRemoval: Sequence[str]
     SharedWith: Collection[str] | None
-    References: Mapping[str, Collection[str]] | None
+    References: Mapping[str, Collection[str]]
     Unused: Sequence[str]
-    EmptyFiles: Sequence[str] | None
+    EmptyFiles: Sequence[str]
     RevisionID: str | None
     EnvFiles: Mapping[str, bool]
     PreviewGroup: str

@@ -205,7 +205,7 @@ def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, appli
     else:
         stored = require_stored_variables(session.client, stack)
         with reporting_compose_errors():
-            names = [key for _, key in find_variable_keys(stored.values, names, stored.empty_files or ())]
+            names = [key for _, key in find_variable_keys(stored.values, names, stored.empty_files)]
         keys = {*map(plain_key, names)}
         _report_references(stored, keys, is_removal=verb == "Unset")
     if applies:
@@ -218,7 +218,7 @@ def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, appli
 
 
 def _report_references(stored: StoredVariables, keys: set[str], *, is_removal: bool) -> None:
-    for key, referenced in (stored.references or {}).items():
+    for key, referenced in stored.references.items():
         changed = ", ".join(sorted(keys.intersection(referenced)))
         if changed and key not in keys:
             effect = "keeps its value" if is_removal else "changes too"

@@ -9,6 +9,7 @@ from functools import cached_property
 
 from cli.stack.checkout.files import VersionedFile, digest_text
 from cli.stack.checkout.settings import Setting, flatten_project
+from common.compose.spelling import with_current_names
 from common.compose.variables import PROJECT_TEMPLATE
 from common.composefile.document import YamlDocument, parse_yaml_documents
 from common.composefile.load import MergedComposeFiles, load_compose
@@ -31,7 +32,9 @@ class _SubstitutingReader(ProjectFileReader):
         documents = []
         for path in paths:
             if os.path.realpath(path) == self._path:
-                documents += parse_yaml_documents(decode_text(self._content), path)
+                parsed = parse_yaml_documents(decode_text(self._content), path)
+                # A committed version may still have old spellings.
+                documents += [each._replace(content=with_current_names(each.content)) for each in parsed]
             else:
                 documents += self._reader.read_documents(path)
         return documents

@@ -13,7 +13,6 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import reporting_compose_errors
-from cli.compose.env_import import print_import_note
 from cli.compose.find import ProjectLoader
 from cli.escape import echo, escape_control_chars
 from cli.stack.checkout.git_status import is_committed_file
@@ -65,7 +64,7 @@ class ServerEnvFiles:
     def store(self) -> None:
         path = stack_api_path(self._stack, "variables")
         for file in self._files:
-            self._client.post(path, file.build_update(self._stored, print_import_note))
+            self._client.post(path, file.build_update())
 
     def _read_project_files(self) -> None:
         """The files of Compose's --env-file are stored even if they are committed, because later deploys need not name them."""

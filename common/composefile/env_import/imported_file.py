@@ -106,7 +106,7 @@ class ImportedFile:
                 f"`shoal env ls --show-values`, and correct the outdated one with `shoal env set {self.name}:NAME` or `.env:NAME`."
             )
 
-    def build_update(self, stored: StoredVariables, report: ReportNote) -> dict[str, Any]:
+    def build_update(self) -> dict[str, Any]:
         """Return the JSON form of a VariablesUpdate."""
         expressions = {name: self._lines[name].to_json() for name in self.values if self._lines[name].keys}
         return {"Set": self.values, "File": self.name, "Expressions": expressions}

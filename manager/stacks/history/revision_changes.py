@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from common.compose.spelling import with_current_key_names
+from common.compose.spelling import with_current_names
 from common.compose.used_resources import find_used_resources
 from common.model import Revision
 from common.text.name_lists import format_name_list
@@ -20,7 +20,7 @@ _SHORT_DIGEST_LENGTH = 12
 
 def describe_revision_changes(old: Revision, new: Revision) -> list[str]:
     """Return lines such as "web: image 1.4 → 1.5, environment.DEBUG", "secret key: content" and "added service worker"."""
-    projects = with_current_key_names(old.project), with_current_key_names(new.project)
+    projects = with_current_names(old.project), with_current_names(new.project)
     lines = []
     for section in _SECTIONS:
         kind, (before, after) = section.removesuffix("s"), (project.get(section, {}) for project in projects)

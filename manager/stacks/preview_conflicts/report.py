@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from common.api.parse import convert_json_object
 from common.auth import caller
 from common.compose.service_names import is_pre_start_job
-from common.compose.spelling import with_current_key_names
+from common.compose.spelling import with_current_names
 from common.model import (
     Config,
     ConfigSpec,
@@ -53,7 +53,7 @@ def check_preview_conflicts(view: StoreView, prepared: PreparedDeployment) -> No
     if prepared.translated.errors:
         raise DeployRejected(prepared.translated.errors)
 
-    file = OverrideFile(with_current_key_names(prepared.deployment.project))
+    file = OverrideFile(with_current_names(prepared.deployment.project))
     specs = _prepare_specs(view, policy, prepared.services)
     conflicts = [*_resolve_services(file, policy, specs), *_resolve_objects(file, policy, prepared)]
     if conflicts:

@@ -87,7 +87,7 @@ def parse_upload(upload: EnvFileUpload, stored: StoredVariables, deployed: Deplo
         file = _expand(entries, name, stored)
 
     file.warn_about_split_values(notes.append)
-    update = msgspec.convert(file.build_update(stored, notes.append), VariablesUpdate)
+    update = msgspec.convert(file.build_update(), VariablesUpdate)
     return ParsedUpload(update, notes)
 
 

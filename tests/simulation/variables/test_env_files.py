@@ -6,8 +6,9 @@ from unittest.mock import patch
 
 import pytest
 
+from common.compose.variables import StoredVariables
 from tests.harness.git_repository import GitRepository
-from tests.simulation.variables.checkout import STACK_PATH, Checkout, decline, older_manager
+from tests.simulation.variables.checkout import Checkout, decline, older_manager
 
 pytestmark = pytest.mark.long
 
@@ -66,7 +67,8 @@ def test_older_client_is_refused_if_it_would_ignore_an_imported_value(laptop: Ch
     assert len(laptop.stored()) == 1
 
     laptop.shoal("env import app.env")
-    with patch("cli.stack.checkout.variables.stored_values_path", return_value=f"{STACK_PATH}/variables/values"):
+    shared_only = StoredVariables(laptop.stored())
+    with older_manager(), patch("cli.stack.checkout.variables.require_stored_variables", return_value=shared_only):
         assert "has separate variables" in laptop.shoal("up -d", 1)
     assert len(laptop.stored()) == 1  # its rollback reads them
 
