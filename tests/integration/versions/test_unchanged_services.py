@@ -96,6 +96,8 @@ def test_service_that_the_previous_release_left_with_swarm_behavior_keeps_its_vo
         old_client.up()  # it still sends `Before`
         assert set(list_tasks()).isdisjoint(tasks)
         assert [project.exec(service, "ls /data") for service in DATA_SERVICES] == ["row"] * 3
+        for slot in ("shop_anonymous.1", "shop_declared.1"):
+            until(lambda slot=slot: slot in project.shoal("service", "pins"), f"{slot} is pinned", every=0.2)
         tasks = list_tasks()
         project.up()
         assert list_tasks() == tasks
