@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.auth import caller, route_policy
+from common.errors import Forbidden, InvalidArgument, NotFound
 from common.reasons import ERROR_CODE_HEADER
 from common.version import VERSION
 from worker.builder.builder import LocalImageBuilder
@@ -50,6 +52,16 @@ async def get_dashboard_session(_: web.Request) -> web.Response:
     return http.json_response({"user": profile, "server": host.hostname(), "version": VERSION})
 
 
+async def _fetch_current_variables(manager: LocalManagerClient, path: str) -> Any:
+    """Raise Unavailable if the manager does not respond, because the project would then lose its stored values."""
+    if not manager.has_manager:  # before the node's first deploy
+        return {}
+    try:
+        return msgspec.json.decode(await manager.call("GET", path, files="1"))
+    except (Forbidden, InvalidArgument, NotFound):  # the deploy reports these
+        return {}
+
+
 async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient, request: web.Request) -> web.Response:
     from common.composefile.document import InvalidFile
     from worker.api.projects.compose_file import load_compose_text
@@ -59,7 +71,7 @@ async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient
     if file.revision:
         stored = msgspec.json.decode(await manager.call("GET", path, files="1", revision=str(file.revision)))
     else:
-        stored = await manager.get(path, {}, files="1")  # a node has no manager before its first deploy
+        stored = await _fetch_current_variables(manager, path)
     try:
         async with http.interrupt_on_disconnect(request):
             deployment = await load_compose_text(builder, file.name, file.text, file.deployed, stored)
