@@ -246,10 +246,6 @@ CLUSTER = {
     "restore": CommandEntry(
         "cli.commands.cluster.backup:restore", "Restore only the cluster's state, from a `cluster backup` file"
     ),
-    "forget": CommandEntry(
-        "cli.commands.cluster.forget:forget",
-        "Prepare for a downgrade by removing state that older versions cannot read",
-    ),
     "upgrade": CommandEntry("cli.commands.cluster.upgrade:upgrade", "Upgrade the nodes over SSH, one at a time"),
     "verify": CommandEntry("cli.commands.cluster.verify:verify", "Verify a backup and show its contents"),
     "migrate": CommandEntry(

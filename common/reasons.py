@@ -53,7 +53,6 @@ class ErrorCode(StrEnum):
     """Identifies the API errors that clients must distinguish from others with the same HTTP status."""
 
     UNKNOWN_ENDPOINT = "unknown_endpoint"
-    OUTDATED_MANAGER = "outdated_manager"
     NOT_A_MANAGER = "not_a_manager"
     VERSION_CONFLICT = "version_conflict"
     STALE_REVISION = "stale_revision"  # rejects a deploy, which the client then checks again

@@ -41,7 +41,6 @@ class StoreLogBackend(NamedTuple):
     raft_stats: Callable[[], RaftStats] | None = None
     transport_stats: Callable[[], RaftTransportStats] | None = None
     set_snapshot_policy: SetSnapshotPolicy = lambda every, older: None
-    force_compaction: Callable[[], None] = lambda: None
     wait_until_member: Callable[[], Awaitable[None]] = _skip_join
 
 
@@ -56,7 +55,7 @@ def open_store_log(settings: DaemonSettings, start: ManagerStartParams, tls: Nod
     from manager.store.etcd.factory import create_etcd_log
 
     log = create_etcd_log(settings, start.identity.node_id, start.identity.advertise)
-    return StoreLogBackend(log, log, set_snapshot_policy=log.set_snapshot_policy, force_compaction=log.force_compaction)
+    return StoreLogBackend(log, log, set_snapshot_policy=log.set_snapshot_policy)
 
 
 def raft_log_encryption_keys(identity: NodeIdentity) -> Sequence[bytes]:
@@ -76,7 +75,6 @@ def _open_raft_log(directory: Path, start: ManagerStartParams, tls: NodeTlsConte
             log,
             raft_stats=log.stats,
             set_snapshot_policy=log.set_snapshot_policy,
-            force_compaction=log.force_compaction,
         )
     from manager.store.raft.joining import join_raft_group, raft_join_route
     from manager.store.raft.peers import RaftPeerTransport
@@ -101,7 +99,6 @@ def _open_raft_log(directory: Path, start: ManagerStartParams, tls: NodeTlsConte
         log.stats,
         lambda: peers.stats,
         log.set_snapshot_policy,
-        log.force_compaction,
         log.wait_until_joined,
     )
 

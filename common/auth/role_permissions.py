@@ -48,7 +48,6 @@ the swarm                     -       -       -    -    /swarm /shoal/v1/store-c
 audit log and cluster backup  -       -       -    -    /shoal/v1/cluster/audit /shoal/v1/cluster/backup
 cluster state                 -       -       -    -    /shoal/v1/cluster/migrate /shoal/v1/cluster/restore /shoal/v1/cluster/store
 disaster recovery             -       -       -    -    /shoal/v1/cluster/recover
-downgrade preparation         -       -       -    -    /shoal/v1/cluster/forget
 node administration           -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/file-stamp /shoal/v1/usage
 directory lookups on nodes    -       -       -    -    /shoal/v1/directories
 image lookups between nodes   -       -       -    -    /shoal/v1/image-presence

@@ -19,7 +19,6 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/directories": "inspect the node's files",
     "/doctor": "repair the nodes",
     "/file-stamp": "inspect the node's files",
-    "/forget": "prepare the cluster for a downgrade",
     "/grpc": "build images",
     "/image-presence": "look up the node's images",
     "/images/create": "pull and import images",

@@ -178,7 +178,6 @@ POST   /shoal/v1/cluster/backup/schedule                                 manager
 POST   /shoal/v1/cluster/backup/schedule/run                             managers
 POST   /shoal/v1/cluster/backup/schedule/update                          managers
 POST   /shoal/v1/cluster/backup/save
-POST   /shoal/v1/cluster/forget                                          managers
 DELETE /shoal/v1/cluster/imports/{name}                                  managers
 GET    /shoal/v1/cluster/imports/{name}                                  managers
 POST   /shoal/v1/cluster/migrate                                         managers

@@ -122,7 +122,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
 
     `command` overrides the entrypoint and `args` the command. Hostname, env and mounts can use templates.
 
-    The fields from `domainname` on are Shoal extensions (common/model/feature_gates.py) and mean the same as in ContainerConfig and
+    The fields from `domainname` on are Shoal extensions (common/model/extensions.py) and mean the same as in ContainerConfig and
     HostConfig, except for these:
 
     - `container_name`: given to the most recently started task on each node.

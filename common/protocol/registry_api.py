@@ -304,7 +304,7 @@ class TaskImageRequest(RegistryMessage, frozen=True, kw_only=True):
 
 
 class PutAcceptedImage(TaskImageRequest, frozen=True, kw_only=True):
-    """Reports that the image's registry accepted the service's credentials for `digest`. Managers ignore an empty one."""
+    """Reports that the image's registry accepted the service's credentials for `digest`."""
 
     digest: str
 

@@ -34,13 +34,6 @@ class EncryptionSwitchedJson(TypedDict):
     Warnings: list[str]
 
 
-class DowngradeJson(TypedDict):
-    """Describes the response of POST /cluster/forget."""
-
-    Forgotten: str
-    Left: str
-
-
 class StoreLocationJson(TypedDict):
     """Describes the response of GET /cluster/store and POST /cluster/migrate."""
 

@@ -11,7 +11,6 @@ from manager.api.backups.backup_targets import BackupTargetsApi
 from manager.api.backups.cluster_backups import ClusterBackupScheduleApi
 from manager.api.cluster.balance import RebalanceApi
 from manager.api.cluster.ca import NodeCertificateApi
-from manager.api.cluster.downgrade import DowngradeApi
 from manager.api.cluster.node_data import LeaveWarningsApi, NodeRemovalWarningsApi
 from manager.api.cluster.nodes import NodesApi
 from manager.api.cluster.ok_to_stop import NodeOkToStopApi
@@ -100,7 +99,6 @@ def routes(context: Context) -> list[web.RouteDef]:
         NetworkDoctorApi,
         DoctorApi,
         NodeOkToStopApi,
-        DowngradeApi,
         ContainerLocatorApi,
         RepositoryOwnerApi,
         ClusterWatchApi,

@@ -26,6 +26,7 @@ from manager.registry.replication import is_fully_replicated, lacks_space_for
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.backups.rehearsal import REHEARSAL_REASON, is_rehearsal
+from manager.state.cluster_version import find_cluster_version, get_node_version
 from manager.state.lookup import node_name, summarize_names
 from manager.state.stack_policy import (
     content_affects_cluster_status,
@@ -81,14 +82,14 @@ def check_manager_count(view: StoreView) -> Iterator[Finding]:
 def check_versions(view: StoreView) -> Iterator[Finding]:
     by_version: dict[str, list[Node]] = {}
     for node in view.all(Node):
-        if version := node.description.engine.engine_version.rpartition("+shoal.")[2]:
+        if version := get_node_version(node):
             by_version.setdefault(version, []).append(node)
     if len(by_version) > 1:
         summary = "; ".join(
             f"{version} on {summarize_names(sorted(map(node_name, group)))}"
             for version, group in sorted(by_version.items())
         )
-        hint = "upgrade the older nodes: see docs/guides/upgrade.md"
+        hint = f"upgrade the nodes that run {find_cluster_version(view)}: see docs/guides/upgrade.md"
         yield Finding(Kind.VERSIONS, WARNING, "", f"nodes run different versions of Shoal: {summary}", hint)
 
 

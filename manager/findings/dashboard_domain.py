@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from common.errors import Unavailable
-from common.model import Node, Secret
+from common.model import Secret
 from common.model.dashboard_domain import DashboardDomain
 from common.model.web import TLS_PASSTHROUGH
 from common.protocol.checkup import ERROR, UNKNOWN, WARNING
@@ -52,11 +52,6 @@ def _certificate_findings(view: StoreView, domain: DashboardDomain) -> Iterator[
 
 def _make_finding(domain: DashboardDomain, level: str, text: str, remedy: str) -> Finding:
     return Finding(Kind.DASHBOARD_DOMAIN, level, "", f"dashboard at {domain.hostname}: {text}", remedy)
-
-
-def downgrade_findings(view: StoreView, node: Node) -> Iterator[Finding]:
-    """Report nothing, because every supported release protects the domain."""
-    return iter(())
 
 
 def list_impersonation_risks(view: StoreView, vault: Vault, hostname: str) -> Iterator[str]:

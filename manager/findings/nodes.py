@@ -9,13 +9,15 @@ from common.model import (
     Node,
 )
 from common.model.node import NodeCheckFailure
-from common.protocol.checkup import ERROR, WARNING, DoctorFinding, select_failed_checks
+from common.protocol.checkup import ERROR, WARNING
+from common.version import describe_unsupported_release, is_unsupported_version
 from manager.findings.cut_off import cut_off_finding
 from manager.findings.disks import READ_ONLY_REMEDY, disk_findings
 from manager.findings.finding import Category, Finding, Kind
 from manager.findings.overdue import overdue_findings
 from manager.findings.web_details import PORT_CONFLICT_HINT
 from manager.scheduling.allocator.nodes import NodeAddressChecker
+from manager.state.cluster_version import get_node_version
 from manager.state.lookup import manager_addresses, node_name, summarize_names, unique_node_name
 from manager.state.removal.node_data import primary_volumes
 from manager.state.services.port_conflicts import are_ports_awaited, describe_port_conflict
@@ -77,11 +79,6 @@ def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:
         yield Finding(Kind.NODE_PROXY, WARNING, node_name(node), text, PORT_CONFLICT_HINT)
 
 
-def select_probed_failures(report: Iterable[DoctorFinding]) -> list[NodeCheckFailure]:
-    """Return the results of the node's own checks that have a kind. Only `doctor` shows the others."""
-    return [failure for failure in select_failed_checks(report) if failure.topic in _PROBE_KINDS]
-
-
 def probe_findings(node: Node, failures: Iterable[NodeCheckFailure]) -> Iterator[Finding]:
     for failure in failures:
         if kind := _PROBE_KINDS.get(failure.topic):  # a newer leader may store other topics
@@ -97,6 +94,8 @@ def _suggest_node_recovery(view: StoreView, node: Node) -> str:
         remedy = 'find the cause in `dmesg` on it and reboot it (see "Repair a pool" in docs/reference/disk.md)'
     elif directory := node.description.read_only_directory:
         remedy = f"the disk that holds {directory} is read-only: {READ_ONLY_REMEDY}"
+    elif is_unsupported_version(get_node_version(node)):
+        remedy = describe_unsupported_release("the node")
     else:
         remedy = "check the machine and run `systemctl status shoald` on it, or repair it with `shoal cluster add HOST`"
         if managers := manager_addresses(view):

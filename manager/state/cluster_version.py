@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from common.errors import Conflict
 from common.model import Node
-from common.version import VERSION, extract_shoal_version, is_older_version
+from common.version import extract_shoal_version, is_older_version
 from manager.state.lookup import node_name, summarize_names
 from manager.store.base import StoreView
 
@@ -15,11 +15,11 @@ def get_node_version(node: Node) -> str:
 
 
 def find_cluster_version(view: StoreView) -> str:
-    """Return the lowest version among this manager and all nodes. A node that is down counts, because it can return."""
-    lowest = VERSION
+    """Return the lowest version among the nodes, or "" if none has reported one. A node that is down counts, because it can return."""
+    lowest = ""
     for node in view.all(Node):
         version = get_node_version(node)
-        if is_older_version(version, lowest):
+        if not lowest or is_older_version(version, lowest):
             lowest = version
     return lowest
 

@@ -11,9 +11,8 @@ import pytest
 
 from common.errors import Conflict, NoSpace, Unavailable
 from manager.store.log import ConsensusLog
-from tests.harness.etcd import etcd, shared_etcd_cluster
+from tests.harness.etcd import etcd
 from tests.harness.logs import LOG_KINDS, Recorder, etcd_log, log_opener, raft, run_and_propose
-from tests.harness.wait import eventually
 
 LogOpener = Callable[[], ConsensusLog]
 
@@ -146,17 +145,6 @@ async def test_exception_in_context_body_propagates_unwrapped(open_log: LogOpene
     with pytest.raises(Conflict, match="mine"):
         async with open_log().run(Recorder()):
             raise Conflict("mine")
-
-
-async def test_forced_compaction_prevents_replay_in_etcd(tmp_path: Path) -> None:
-    log, machine = etcd_log(shared_etcd_cluster().urls, str(tmp_path)), Recorder()
-    async with log.run(Recorder()):
-        index = await log.propose(b"a")
-        log.force_compaction()
-        await log.propose(b"b")
-        await eventually(lambda: log._require_components().compactor.snapshots_taken > 0)
-    async with etcd_log(shared_etcd_cluster().urls, str(tmp_path)).run(machine):
-        assert machine.restored >= index
 
 
 WRITER_SCRIPT = """

@@ -52,10 +52,10 @@ async def test_manager_can_join_through_any_member(group: RaftGroup, network: Tl
     await group.write("c", b"x")
 
 
-async def test_joining_manager_gets_snapshot_after_forced_compaction(group: RaftGroup, network: TlsNetwork) -> None:
+async def test_joining_manager_gets_snapshot_after_compaction(group: RaftGroup, network: TlsNetwork) -> None:
     await start_member(group, network, "a", joins=False)
-    await group.write("a", b"x")
-    group.logs["a"].force_compaction()
+    for _ in range(OPTIONS.snapshot_every):
+        await group.write("a", b"x")
     await eventually(lambda: group.logs["a"]._require_node()._core.state.log.offset > 0)  # the log is compacted
     await start_member(group, network, "b")
     await join(group, network, "b", "a")

@@ -25,7 +25,6 @@ from common.model import (
     TaskStatus,
     Version,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import CUT_OFF_MESSAGE, NodeResources
 from common.model.shared import Platform
 from common.settings import DaemonSettings
@@ -193,7 +192,6 @@ class Simulation:
             hostname=id,
             platform=Platform(architecture="x86_64", os="linux"),
             resources=resources,
-            features=SUPPORTED_FEATURES,
         )
         node = Node(
             id=id, spec=NodeSpec(labels=labels or {}), description=description, status=NodeStatus(state="ready")

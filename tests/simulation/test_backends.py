@@ -340,7 +340,7 @@ def test_rollback_requires_ports_only_if_its_version_listened(command: str, list
     assert {(task.backend_ports, task.backend_ports_optional) for task in sent} == {((9100,), is_optional)}
 
 
-def test_inferred_order_is_ignored_and_the_first_plan_says_so() -> None:
+def test_stored_inferred_order_is_ignored() -> None:
     shop = Shop(nginx=NGINX, app=define())
     app = shop.named("app")
     tasks = shop.running(app.id)
@@ -350,10 +350,8 @@ def test_inferred_order_is_ignored_and_the_first_plan_says_so() -> None:
     )
     assert service_policy(shop.named("app")).update.order == "stop-first"
 
-    for is_first in (True, False):
-        shop.deploy()
-        shop.advance(10)
-        assert ("changes from start-first to stop-first" in "".join(shop.plan.notes)) == is_first
+    shop.deploy()
+    shop.advance(10)
     assert shop.running(app.id) == tasks
 
 

@@ -1,1 +1,1 @@
-"""Implements the `shoal cluster` commands: backup, restore, verification, store migration and downgrade preparation."""
+"""Implements the `shoal cluster` commands: backup, restore, verification and store migration."""

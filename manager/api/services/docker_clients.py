@@ -10,7 +10,7 @@ from msgspec.structs import astuple, replace
 
 from common.errors import NotAcceptable
 from common.model import Cluster, ServiceSpec
-from common.model.feature_gates import EXTENSION_FIELDS
+from common.model.extensions import EXTENSION_FIELDS
 from common.model.service import NetworkAttachmentConfig, Placement
 
 SHOAL_AGENT_PREFIX = "shoal"  # User-Agent prefix of clients that know all fields

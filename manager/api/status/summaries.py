@@ -15,6 +15,7 @@ from common.reasons import Reason
 from common.text.addresses import bracket_ipv6
 from manager.api.web.web import service_urls
 from manager.loops.tasks.restart_backoff import is_task_start_held
+from manager.state.cluster_version import get_node_version
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.services.health import ServiceHealth, assess_health
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
@@ -136,7 +137,7 @@ def summarize_node(node: Node, error: str = "") -> NodeSummary:
         address=node.status.addr,
         cpus=resources.nano_cpus / 1e9,
         memory=resources.memory_bytes,
-        version=node.description.engine.engine_version.rpartition("+shoal.")[2],
+        version=get_node_version(node),
         reason="; ".join(filter(None, (node.status.message, error))),
     )
 

@@ -11,12 +11,12 @@ from common.api import http
 from common.auth import caller
 from common.errors import Conflict
 from common.ids import random_object_id
-from common.model import Cluster, Node, WebCertificate, WebConfig
+from common.model import Cluster, WebCertificate, WebConfig
 from common.model.base import Spec
 from common.model.dashboard_domain import DashboardDomain
 from common.responses.dashboard_domain import DashboardDomainJson, DomainProblemJson
 from manager.api.base import Endpoints
-from manager.findings.dashboard_domain import dashboard_domain_findings, downgrade_findings, list_impersonation_risks
+from manager.findings.dashboard_domain import dashboard_domain_findings, list_impersonation_risks
 from manager.findings.finding import Finding
 from manager.findings.route_problems import find_proxy_problems
 from manager.findings.web_details import certificate_json, parse_acme_certificate
@@ -120,9 +120,7 @@ def _describe_state(view: StoreView, certificate: WebCertificate | None) -> str:
 
 
 def _problems_json(view: StoreView, checker: HostnameChecker) -> list[DomainProblemJson]:
-    downgrades = (finding for node in view.all(Node) for finding in downgrade_findings(view, node))
     problems: list[Finding | ServiceProblem] = [
-        *downgrades,
         *find_proxy_problems(view),
         *dashboard_domain_findings(view, checker),
     ]

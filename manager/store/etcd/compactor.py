@@ -47,7 +47,6 @@ class EtcdLogCompactor:
         self._machine = machine
         self.every = every
         self._size = size
-        self.force_snapshot = False  # ignore `every`
         self.snapshots_taken = 0
 
     async def run(self, applier: EtcdLogApplier) -> None:
@@ -68,7 +67,7 @@ class EtcdLogCompactor:
 
     def _should_snapshot(self, applier: EtcdLogApplier) -> bool:
         entries = applier.index - applier.pointer.index
-        return entries >= (1 if self.force_snapshot else self.every) or applier.size >= self._size
+        return entries >= self.every or applier.size >= self._size
 
     async def _compact(self, applier: EtcdLogApplier) -> None:
         fence, epoch = self._election.fencing_token(), applier.epoch
@@ -90,7 +89,6 @@ class EtcdLogCompactor:
             ],
         )
         self.snapshots_taken += response.succeeded
-        self.force_snapshot = self.force_snapshot and not response.succeeded
         await applier.wait_for_revision(response.header.revision if response.succeeded else 0)
         log.info("saved snapshot to etcd", index=index, parts=pointer.parts, counts=response.succeeded)
 

@@ -130,10 +130,6 @@ class EtcdLog:
         """Take a snapshot every `every` entries. `older` is ignored, because etcd retains only the newest snapshot."""
         self._require_components().compactor.every = every
 
-    def force_compaction(self) -> None:
-        """See `RaftLog.force_compaction`. Here it takes effect with the next entry."""
-        self._require_components().compactor.force_snapshot = True
-
     def is_leader(self) -> bool:
         return self.term() > 0
 

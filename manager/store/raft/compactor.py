@@ -40,8 +40,6 @@ class RaftLogCompactor:
         self._disk = disk
         self.every = every
         self._min_retained = keep
-        self.force_snapshot = False  # ignore `every`, and retain nothing for followers
-        self._is_forced = False
         self._running = False
         self._saved_snapshot: RaftSnapshot | None = None  # saved, but the log is not truncated yet
         self._not_before = 0
@@ -54,7 +52,6 @@ class RaftLogCompactor:
             await self._truncate_log(self._saved_snapshot, now)
         elif self._should_snapshot(applied, now):
             self._running = True
-            self._is_forced, self.force_snapshot = self.force_snapshot, False
             log = self._core.state.log
             snapshot = RaftSnapshot(
                 applied, log.term(applied), self._core.state.config, term_starts=log.term_starts(applied)
@@ -69,7 +66,7 @@ class RaftLogCompactor:
         # The snapshot records the configuration as of the commit index, so all committed entries must be applied first.
         settled = applied == log.commit and not self._running and now >= self._not_before
         large = self._storage.log_bytes >= max(SNAPSHOT_LOG_BYTES, self._storage.snapshot_bytes)
-        threshold = 1 if large or self._storage.needs_rekey or self.force_snapshot else self.every
+        threshold = 1 if large or self._storage.needs_rekey else self.every
         return settled and applied - log.snapshot.index >= threshold
 
     async def _save(self, snapshot: RaftSnapshot, now: int, wake: asyncio.Event) -> None:
@@ -85,7 +82,6 @@ class RaftLogCompactor:
         except NoSpace:
             self._not_before = now + RETRY_TICKS
             self._running = False
-            self.force_snapshot |= self._is_forced
         wake.set()
 
     async def _truncate_log(self, snapshot: RaftSnapshot, now: int) -> None:
@@ -97,9 +93,8 @@ class RaftLogCompactor:
             await asyncio.get_running_loop().run_in_executor(self._disk, self._storage.compact, snapshot.index)
         except NoSpace:
             self._not_before = now + RETRY_TICKS
-            self.force_snapshot |= self._is_forced
             return
-        self._core.compact(snapshot, 0 if self._is_forced else self._entries_to_retain(snapshot))
+        self._core.compact(snapshot, self._entries_to_retain(snapshot))
 
     def _entries_to_retain(self, snapshot: RaftSnapshot) -> int:
         """Return how many entries to retain. Within limits, a leader retains enough that no active follower needs another snapshot."""

@@ -90,10 +90,6 @@ class RaftLog:
         """Take a snapshot every `every` entries, and retain `older` snapshots in addition to the newest."""
         self._require_node().set_snapshot_policy(every, older)
 
-    def force_compaction(self) -> None:
-        """Replace all entries with a snapshot now, so that entries about deleted objects are never replayed."""
-        self._require_node().force_compaction()
-
     def is_leader(self) -> bool:
         return self._node is not None and self._node.is_leader()
 

@@ -145,11 +145,6 @@ class RaftNode:
         self._compactor.every = every
         self._storage.set_snapshot_retention(older)
 
-    def force_compaction(self) -> None:
-        """See `RaftLog.force_compaction`."""
-        self._compactor.force_snapshot = True
-        self._wake.set()
-
     def deliver(self, message: Message) -> None:
         """Process a peer's message. Errors are raised in the driver, not in the transport."""
         if message.to != self._core.state.id or self._failure is not None:

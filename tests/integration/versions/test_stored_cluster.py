@@ -409,8 +409,8 @@ def test_stored_spellings_keep_their_meaning_through_every_change(recording: Rec
     skip_without_service(recording, "vault_keyed")
 
     def fetch_page(name: str, path: str, *options: str) -> str:
-        resolve = ("--resolve", f"{name}.localhost:443:{stored.manager.ip}")
-        return stored.fetch(f"https://{name}.localhost{path}", "--insecure", *resolve, *options)
+        url = f"https://{name}.localhost{path}"
+        return stored.manager.run("curl", "-sSf", "--noproxy", "*", "--max-time", "5", "--insecure", *options, url)
 
     def assert_is_protected(variable: str) -> None:
         for name in ("labeled", "keyed"):

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 
 from common.errors import Unavailable
 from common.model import NodeDescription, Task
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeResources
 from common.model.shared import Platform
 from common.protocol import wire
@@ -92,7 +91,6 @@ class Daemon:
             hostname=self.host,
             platform=Platform(architecture="x86_64", os="linux"),
             resources=NodeResources(nano_cpus=4 * 10**9, memory_bytes=8 << 30),
-            features=SUPPORTED_FEATURES,
             peer_address=f"{self.host}:{PEER_PORT}",
         )
         self._start_fencing(runtime)

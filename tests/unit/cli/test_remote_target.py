@@ -58,7 +58,7 @@ CHANGING = {
 # The other commands that delete, revoke or stop something.
 DELETING = {
     **dict.fromkeys(("builder prune", "container prune", "image prune", "network prune"), "-f"),
-    **dict.fromkeys(("system prune", "volume prune", "registry gc", "cluster forget"), "-f"),
+    **dict.fromkeys(("system prune", "volume prune", "registry gc"), "-f"),
     **dict.fromkeys(("rmi", "image rm", "network rm", "volume target rm", "config rm", "secret rm"), "old"),
     **dict.fromkeys(("notify rm", "preview rm", "registry rm", "registry logout", "user rm", "user renew"), "old"),
     **dict.fromkeys(("node rm", "node demote", "node update"), "node2"),

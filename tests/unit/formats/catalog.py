@@ -323,7 +323,6 @@ MESSAGES: dict[str, Any] = {
     "node certificate renewal request": common.identity.requests.RenewCertificateRequest,
     "node certificate response": common.identity.requests.CertificateResponse,
     "manager start message": common.identity.manager_start.ManagerStartParams,
-    "manager idle status": manager.api.cluster.swarm.LegacyIdleStatus,
     "cluster restore request": common.protocol.cluster_backup.PrepareRestoreRequest,
     "cluster backup save request": common.protocol.cluster_recovery.SaveBackupRequest,
     "cluster backup save response": common.protocol.cluster_recovery.SaveBackupResponse,

@@ -21,7 +21,7 @@ from common.api.metrics import MetricsPage
 from common.auth import route_policy
 from common.errors import NotFound
 from common.model import EPOCH, Config, Network, Node, Secret, Service, Task
-from common.model.feature_gates import SUPPORTED_FEATURES
+from common.model.node_features import FEATURES_FOR_0_8_MANAGERS
 from common.protocol import wire
 from common.protocol.assignment_journal import merge_assignments
 from common.template.functions import DOCKER_FUNCTIONS
@@ -166,7 +166,7 @@ PROBES: dict[str, Callable[[], Iterable[str]]] = {
     "object kinds in the log and in backups": _list_log_kinds,
     "object kinds in the API": _list_api_kinds,
     "label values of store metrics": _list_store_metrics,
-    "feature strings": lambda: SUPPORTED_FEATURES,
+    "feature strings": lambda: FEATURES_FOR_0_8_MANAGERS,
     "kinds of removed assignments": _list_removable_assignments,
     "etcd keys": _list_etcd_keys,
     "Engine API routes": lambda: route_policy.ROUTE_POLICY,

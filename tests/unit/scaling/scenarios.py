@@ -26,7 +26,6 @@ from common.model import (
     Secret,
     SecretSpec,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.registry import MAX_REFERENCES
 from common.model.shared import Platform
 from common.previews import PREVIEW_GROUPS_PATH
@@ -307,7 +306,7 @@ async def prepared_manager(scenario: Scenario, count: int) -> AsyncIterator[Api]
     async with open_manager_api() as api:
         view = api.store.view()
         (node,), (cluster,) = view.all(Node), view.all(Cluster)
-        description = NodeDescription(features=SUPPORTED_FEATURES, platform=Platform(os="linux", architecture="v0"))
+        description = NodeDescription(platform=Platform(os="linux", architecture="v0"))
         node = replace(node, description=description, status=NodeStatus(state="ready"))
         objects: list[Any] = [node, Node(id="node1", description=description, status=node.status)]
         objects.append(replace(cluster, web=replace(cluster.web, traefik=True)))

@@ -27,7 +27,7 @@ from common.model.container import (
     NetworkingConfig,
     PortBinding,
 )
-from common.model.feature_gates import CONTAINER_EXTENSIONS
+from common.model.extensions import CONTAINER_EXTENSIONS
 from common.model.service import NetworkAttachmentConfig, Privileges, ResourceRequirements, SELinuxContext
 from common.model.shared import GenericResource, Mount, VolumeOptions
 from common.one_off import ATTACHED, ONE_OFF_LABEL

@@ -120,16 +120,3 @@ def test_verify_checks_and_summarizes_backup_without_a_daemon(
         code, out, stderr = verify(invalid_backup)
         assert (code, out) == (1, "")
         assert message in stderr
-
-
-def test_forget_lists_objects_that_remain_before_downgrade(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
-    response = json_response({"Forgotten": "", "Left": "users (anna)"})
-    with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/forget": response}) as daemon:
-        assert run_command_line(["-H", daemon.url, "cluster", "forget", "--force"]) == 0
-    assert capsys.readouterr().out.splitlines() == [
-        "Removed: nothing.",
-        "Remaining: users (anna). Remove these too if the older version does not support them.",
-    ]

@@ -9,7 +9,7 @@ from common.model import (
     PortConfig,
     ServiceSpec,
 )
-from common.model.feature_gates import (
+from common.model.extensions import (
     EXTENSION_FIELDS,
 )
 

@@ -36,10 +36,10 @@ from common.model import (
     VolumePlacementSpec,
 )
 from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.shared import Mount
 from common.protocol.cluster_backup import RecoveredData, RecoveredVolume, unpack_backup
 from common.protocol.cluster_recovery import SaveBackupRequest, SaveBackupResponse
+from common.version import VERSION
 from manager.controllers.all import all_controllers
 from manager.controllers.cluster_backups import ClusterBackupController
 from manager.findings.overdue import cluster_backup_findings
@@ -189,7 +189,7 @@ async def test_only_nodes_that_use_the_backup_id_join_a_recovered_cluster(server
     request = JoinRequest(token=server.tokens.worker, csr=generate_key_and_csr()[1])
     with pytest.raises(Conflict, match="upgrade it to"):
         await join(request)
-    response = await join(replace(request, features=(*SUPPORTED_FEATURES,)))
+    response = await join(replace(request, version=VERSION))
     assert (response.backup_id, response.is_rehearsal) == ("cluster0.copy", True)
 
 

@@ -13,19 +13,12 @@ from common.model import (
     Cluster,
     Network,
     Node,
-    Receiver,
-    ReceiverSpec,
     Secret,
     Service,
-    Stack,
-    VolumePlacement,
-    VolumePlacementSpec,
     WebCertificate,
     WebCertificateSpec,
 )
 from common.model.node import ManagerStatus, NodeStatus
-from common.model.stack import StackSpec
-from manager.api.cluster.downgrade import PATH as FORGET
 from manager.api.status.events import events_for_store_change
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, PutObject
@@ -317,22 +310,6 @@ async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
     assert cluster.next_key != first_rotation.next_key
     await report_known_keys("first", cluster.next_key)
     assert await rotate() == (409, "a cluster key rotation is in progress: try again when it has finished")
-
-
-async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api) -> None:
-    objects = (
-        Stack(id="s", spec=StackSpec(name="shop")),
-        VolumePlacement(id="v", spec=VolumePlacementSpec(name="data")),
-        Receiver(id="r", spec=ReceiverSpec(name="ops")),
-    )
-    await manager.store.commit([*map(PutObject, objects)])
-    assert await manager.post(FORGET, None) == {
-        "Forgotten": "stack revisions (shop) and volume placements (data)",
-        "Left": "notification receivers (ops)",
-    }
-    view = manager.store.view()
-    assert (view.count(Stack), view.count(VolumePlacement), view.count(Receiver)) == (0, 0, 1)
-    assert (await manager.post(FORGET, None))["Forgotten"] == ""
 
 
 async def test_a_node_may_be_removed_as_soon_as_it_was_demoted(manager: Api) -> None:

@@ -20,7 +20,6 @@ from common.model import (
     VolumePlacementSpec,
     VolumeState,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.service import Placement, Schedule, ServiceMode
 from common.model.shared import Driver, Mount, VolumeOptions
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, UNKNOWN, WARNING, NodeStopImpact
@@ -111,7 +110,6 @@ async def test_only_manager_can_reboot_without_stopping_a_current_primary(
     spec = VolumePlacementSpec(name="data", copies=2)
     placement = VolumePlacement(id="p", spec=spec, primary="w1", replicas=["m0", "w2"])
     primary = make_node("w1")
-    primary = replace(primary, description=replace(primary.description, features=SUPPORTED_FEATURES))
     nodes = [*make_managers(*[True] * managers), primary, make_node("w2", state=other_replica)]
     [finding] = [each for each in await findings_if_offline("m0", *nodes, placement) if "volume" in each[1]]
     assert finding[0] == level

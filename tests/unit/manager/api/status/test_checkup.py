@@ -239,7 +239,6 @@ def test_node_report_is_converted_to_findings() -> None:
         (ERROR, "firewall"),
     ]
     assert levels(error="it hangs") == [(UNKNOWN, "network")]
-    assert levels(started_at=0.0, finished_at=0.0) == [(UNKNOWN, "versions")]
     assert levels(started_at=90.0, finished_at=91.0) == [(WARNING, "clock")]
 
 

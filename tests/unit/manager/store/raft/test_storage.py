@@ -131,18 +131,6 @@ async def test_snapshot_interval_and_retention_are_configurable(tmp_path: Path) 
         await eventually(lambda: len(list((tmp_path / "snapshots").glob("*.snap"))) == 3)
 
 
-async def test_forced_compaction_prevents_replay_in_raft(tmp_path: Path) -> None:
-    """An earlier release might not be able to decode the entry."""
-    log = raft(tmp_path)
-    async with log.run(Recorder()):
-        index = await log.propose(b"a")
-        log.force_compaction()
-        await eventually(lambda: any(int(s.stem, 16) >= index for s in (tmp_path / "snapshots").glob("*.snap")))
-    machine = Recorder()
-    async with raft(tmp_path).run(machine):
-        assert machine.restored >= index
-
-
 async def test_full_disk_fails_proposal_without_corrupting_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     full = False
     original_write_all = wal.write_all
