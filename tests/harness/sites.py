@@ -17,9 +17,9 @@ _BUSYBOX = {"image": "busybox", "pull_policy": "never", "stop_signal": "SIGKILL"
 class Site:
     """A stack whose service `web` serves a project file on `port`. The clients share one checkout, which `host` cannot see."""
 
-    def __init__(self, host: Host, name: str, port: int, home: Path, release: str = PREVIOUS_RELEASE) -> None:
+    def __init__(self, host: Host, name: str, port: int, home: Path) -> None:
         self.new_client = Project(Target([host], is_local=False), name, home / name, home)
-        self.old_client = replace(self.new_client, client_source=install_release(release) / "source")
+        self.old_client = replace(self.new_client, client_source=install_release(PREVIOUS_RELEASE) / "source")
         self._host = host
         self._name = name
         self._port = port

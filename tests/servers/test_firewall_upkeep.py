@@ -62,6 +62,8 @@ def start_release(lab: VersionedLab, name: str) -> VersionedHost:
 
 
 def upgrade(host: VersionedHost) -> None:
+    """The checkout does not adopt this release's running containers, so they stop. Their restart policy starts them again."""
+    host.docker("stop", "-t", "0", *host.docker("ps", "--quiet").split())
     host.stop()
     host.install_current()
     host.start()
