@@ -37,7 +37,7 @@ def request_poll(
     """Return the build of the latest commit, or None if an earlier release deployed that commit. Raises CliError."""
     requested: SyncRequestedJson = client.post(stack_api_path(stack, "sync"), force=force, approve=approve, yes=yes)
     if yes:
-        _report_confirmation(stack, requested["ConfirmedCommit"])
+        _report_confirmation(stack, requested.get("ConfirmedCommit", ""))
 
     request = requested["Request"]
     while (state := fetch_builds(client, stack))["SyncsServed"] < request:

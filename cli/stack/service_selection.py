@@ -242,7 +242,7 @@ class ServiceSelector:
             return frozenset(self._services)
 
         # Versions before 0.7.0 recorded no profiles, so a job runs again only for a service that depends on it.
-        lasting = self._services.keys() - set(self._summary["ExitedServices"] or ())
+        lasting = self._services.keys() - set(self._summary.get("ExitedServices") or ())
         dependencies = find_dependencies([self._services[key] for key in lasting], self._listed, only_blocking=False)
         return frozenset(lasting.union(map(compose_service_name, dependencies)))
 

@@ -311,7 +311,6 @@ GET    /shoal/v1/registry/tags                              view
 GET    /shoal/v1/registry/usage                             view
 POST   /shoal/v1/repository
 POST   /shoal/v1/repository/deploy
-POST   /shoal/v1/stacks/{name}/files                 deploy
 POST   /shoal/v1/stacks/{name}/files/check           deploy
 POST   /shoal/v1/stacks/{name}/files/combine         deploy
 GET    /shoal/v1/usage                                                   tunnel

@@ -14,7 +14,6 @@ from __future__ import annotations
 import struct
 from collections.abc import Collection, Iterator
 
-BUILD_PATH = "/shoal/v1/build"  # like POST /build; the body is record(Dockerfile) and a transfer
 MAX_LISTING = 256 << 20  # bytes
 CHUNK_HEADER = struct.Struct(">II")  # file index, data length
 ENTRY_HEADER = struct.Struct(">IQqQ16s")  # mode, size, mtime in seconds, device, stamp; then path, NUL, link

@@ -12,9 +12,8 @@ from __future__ import annotations
 from common.model.base import Spec
 from common.projectfiles.listing import FileEntry
 
-UPLOAD_FILES_PATH = "/shoal/v1/stacks/{name}/files"
-CHECK_FILES_PATH = f"{UPLOAD_FILES_PATH}/check"
-COMBINE_FILES_PATH = f"{UPLOAD_FILES_PATH}/combine"
+CHECK_FILES_PATH = "/shoal/v1/stacks/{name}/files/check"
+COMBINE_FILES_PATH = "/shoal/v1/stacks/{name}/files/combine"
 CHECK_LOCAL_FILES_PATH = "/shoal/v1/volumes/check-files"  # between nodes
 LOCAL_DIRECTORIES_PATH = "/shoal/v1/directories"  # between nodes
 FIND_DIRECTORIES_PATH = f"{LOCAL_DIRECTORIES_PATH}/nodes"

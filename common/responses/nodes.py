@@ -1,6 +1,6 @@
 """Declares the responses about a node, its files and the data that it holds."""
 
-from typing import Any, NotRequired, TypedDict
+from typing import Any, TypedDict
 
 
 class AddressJson(TypedDict):
@@ -41,11 +41,11 @@ class ImageWaitJson(TypedDict):
 class NodeDataJson(DataLossWarningsJson):
     """Describes the response of GET /cluster/node-data/{id}."""
 
-    UniqueBlobs: NotRequired[int]
-    SyncingTargets: NotRequired[list[str]]
-    MovingVolumes: NotRequired[list[str]]
-    ImageWaits: NotRequired[list[ImageWaitJson]]
-    PlatformStops: NotRequired[list[str]]
+    UniqueBlobs: int
+    SyncingTargets: list[str]
+    MovingVolumes: list[str]
+    ImageWaits: list[ImageWaitJson]
+    PlatformStops: list[str]
 
 
 class ClusterContainersJson(TypedDict):

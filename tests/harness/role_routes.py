@@ -39,7 +39,7 @@ _CHANGE_STACKS = [
     f"DELETE {_STACK}/services",
     f"GET {_STACK}/(builds/*|images|paths|platforms|variables/values)",
     f"POST {_STACK}/(builds/*/cancel|down(/plan)?|images|rollback|run|strict|sync|variables(/apply|/import)?)",
-    "POST /shoal/v1/stacks/*/files(/check|/combine)?",
+    "POST /shoal/v1/stacks/*/files/(check|combine)",
     "POST /dashboard/project",
 ]
 _ENTER_CONTAINERS = [

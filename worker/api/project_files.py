@@ -1,4 +1,4 @@
-"""Serves the endpoints that receive and check a project's files (common/protocol/project_files_api.py)."""
+"""Serves the endpoints that check and combine a project's files (common/protocol/project_files_api.py)."""
 
 from __future__ import annotations
 
@@ -15,24 +15,15 @@ from common.protocol.project_files_api import (
     COMBINE_FILES_PATH,
     FIND_DIRECTORIES_PATH,
     LOCAL_DIRECTORIES_PATH,
-    UPLOAD_FILES_PATH,
     CheckFilesRequest,
 )
 from worker.api.access.preview_access import PreviewAccess
 from worker.api.projects.files import ProjectFileStore, check_local_volume, find_local_directories
-from worker.api.transport.uploads import read_compressed_json, stream_request_body
+from worker.api.transport.uploads import read_compressed_json
 from worker.volumes.local import LocalVolumeStore
 
 
 def routes(files: ProjectFileStore, previews: PreviewAccess) -> list[web.RouteDef]:
-    async def upload(request: web.Request) -> web.Response:
-        stack = authorize_stack(request.match_info["name"])
-        reference = files.image_reference(stack, request.query.get("tag", ""))
-        files.manager.require_local_manager()
-        async with previews.register_and_confine(stack):
-            await files.store(reference, stream_request_body(request))
-        return http.json_response({"Image": str(reference)}, 201)
-
     async def combine(request: web.Request) -> web.Response:
         stack = authorize_stack(request.match_info["name"])
         query = request.query
@@ -52,7 +43,6 @@ def routes(files: ProjectFileStore, previews: PreviewAccess) -> list[web.RouteDe
         return http.json_response(await files.find_directories(request.query.getall("directory", [])))
 
     return [
-        web.post(UPLOAD_FILES_PATH, upload),
         web.post(CHECK_FILES_PATH, check),
         web.post(COMBINE_FILES_PATH, combine),
         web.get(FIND_DIRECTORIES_PATH, find_directories, allow_head=False),

@@ -42,7 +42,9 @@ Files that containers wrote outside their volumes and mounts are not copied."""
 
 def add_import_steps(client: DaemonClient, project: ComposeProject, plan: Plan) -> Plan:
     """Have the node check and measure a planned import, and add it to the plan. Raises CliError if it would be refused."""
-    record = plan["Import"]
+    record = plan.get("Import")
+    if record is None:
+        raise CliError("the manager has planned no import: run the command again")
     report: ImportReportJson = client.post(_ADVANCE_PATH, record)
     if error := report.get("Error") or _compare_read_only_paths(project, record, report):
         raise CliError(f"cannot import project {plan['Name']}: {escape_control_chars(error)}")

@@ -117,7 +117,7 @@ def test_deploy_user_sends_project_files_that_other_users_cannot_read(site: Buil
         )
         assert "belongs to stack shop-eu" in deploy("alice").stderr
     assert FOREIGN in site.build("alice", f"FROM {image}")
-    assert "is denied" in site.post("alice", "/shoal/v1/stacks/shop-eu/files", tag="x")
+    assert "is denied" in site.post("alice", "/shoal/v1/stacks/shop-eu/files/combine", tag="x")
     prefix = hashlib.sha256(b"secret").digest()[:PREFIX_SIZE]
     for user, bitmap in (("eva", "AA=="), ("alice", "AQ==")):
         assert bitmap in site.post(user, "/shoal/v1/content/missing", prefix, stack=STACKS[user], tree="x")

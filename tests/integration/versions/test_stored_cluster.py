@@ -11,10 +11,10 @@ import ssl
 import subprocess
 import tarfile
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 import pytest
@@ -23,7 +23,7 @@ from cryptography import x509
 from common.identity.file import NodeIdentityFile
 from common.protocol import cluster_backup
 from examples.lab.host import SOCKET, Host
-from examples.lab.layout import OUTSIDE, LabError
+from examples.lab.layout import LabError
 from manager.log_backend import raft_log_encryption_keys
 from manager.store import codec
 from manager.store.raft.core import RaftEntryKind, RaftMemberConfig
@@ -34,16 +34,13 @@ from tests.data.make_cluster import CLUSTER_API, ROOT, UPSTREAM, UpstreamServer
 from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api, service_containers
 from tests.harness.machine import run, run_in_netns
-from tests.harness.release import VersionedLab, lab_at_time
+from tests.harness.release import VersionedLab
 from tests.harness.services import SLEEP
 from tests.harness.skips import skip_inapplicable
+from tests.harness.stored_clusters import RELEASES, Recording, boot_hosts, read_recording, read_task_file
 
 pytestmark = pytest.mark.slow
 
-DEVELOPMENT_BUILDS = ("de89a830", "796f150c")  # of 0.2.0, without project volumes and stored pins
-# Up to 0.6.0, a cached build step could be outdated, so the current code does not reuse it.
-OUTDATED_CACHE_RELEASES = (*DEVELOPMENT_BUILDS, "457761a4", "bd34eae9", "4744f510", "e7cec61f", "8e72853b")
-RELEASES = (*OUTDATED_CACHE_RELEASES, "7591a162", "ead2a403")
 RECORD_KINDS = {
     *("Cluster", "Node", "Service", "Task", "Network", "Volume", "Secret", "Config"),
     *("Stack", "User", "Receiver", "WebCertificate", "VolumeHome", "BackupTarget", "RegistryAccount"),
@@ -62,25 +59,6 @@ VOLATILE_FIELDS = {
     f"{CLUSTER_API}/stacks/blog": {"Trouble"},
     f"{CLUSTER_API}/volumes": {"Size", "Taken"},
 }
-
-
-class Recording(NamedTuple):
-    """Holds a release's fixture: its directory, and the content of recorded.json."""
-
-    directory: Path
-    recorded: dict[str, Any]
-    is_development_build: bool
-    has_outdated_cache: bool
-
-
-def read_recording(release: str) -> Recording:
-    directory = make_cluster.DATA / f"cluster-{release}"
-    return Recording(
-        directory,
-        json.loads((directory / "recorded.json").read_text()),
-        is_development_build=release in DEVELOPMENT_BUILDS,
-        has_outdated_cache=release in OUTDATED_CACHE_RELEASES,
-    )
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -205,20 +183,6 @@ class StoredCluster:
 
     def fetch(self, url: str, *options: str) -> str:
         return self.lab.outside("curl", "-sSf", "--noproxy", "*", "--max-time", "5", *options, url)
-
-
-@contextmanager
-def boot_hosts(recording: Recording, workers: int, *flags: str) -> Iterator[VersionedLab]:
-    with lab_at_time(
-        recording.recorded["time"] + 10, [*make_cluster.DAEMON_FLAGS, *flags], managers=1, workers=workers
-    ) as lab:
-        for host in lab.hosts:
-            (host.root / "etc/resolv.conf").write_text(f"nameserver {OUTSIDE}\n")  # lookups stay in the lab
-        yield lab
-
-
-def read_task_file(host: Host, service: str, path: str) -> str:
-    return "".join(host.docker("exec", id, "/file_server", "cat", path) for id in service_containers(host, service)[:1])
 
 
 def read_volume_file(host: Host, volume: str, name: str) -> str:

@@ -12,8 +12,8 @@ from tests.data import make_cluster
 from tests.harness.images import archive, busybox_layer
 from tests.harness.lab import call_host_api, service_containers
 from tests.harness.release import PREVIOUS_RELEASE, booted_lab, install_release
+from tests.harness.stored_clusters import boot_hosts, read_recording, read_task_file
 from tests.harness.wait import until
-from tests.integration.versions.test_stored_cluster import boot_hosts, read_recording, read_task_file
 from tests.projects.project import Project, Target
 
 pytestmark = pytest.mark.slow

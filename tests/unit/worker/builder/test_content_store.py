@@ -59,7 +59,8 @@ class Transfer:
     def send(self, tree: LocalTree | None = None, name: str = "web") -> int:
         """Upload the tree, and return how many files' worth of bytes that took."""
         self.sent = 0
-        ContentUpload(self, "shop", name, tree or self.scan()).post("/build", {})  # type: ignore[arg-type]
+        upload = ContentUpload(self, "shop", name, tree or self.scan())  # type: ignore[arg-type]
+        upload.post("/build", upload.find_missing(), {})
         return round(self.sent / SIZE)
 
     def stream(self, _: str, path: str, *, query: dict[str, str], body: Any, **__: Any) -> Any:
