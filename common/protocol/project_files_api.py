@@ -1,7 +1,6 @@
 """Defines the endpoints with which a client sends a project's files to a cluster (common/projectfiles).
 
 GET  /shoal/v1/cluster/stacks/{name}/paths   how the stack's paths are deployed (common/projectfiles/deployed.py)
-POST /shoal/v1/stacks/{name}/files?tag=TAG   stores the tar archive in the body as an image in the built-in registry
 POST /shoal/v1/stacks/{name}/files/check     compares files with a volume, on the node that has it, or with an image
 POST /shoal/v1/stacks/{name}/files/combine   stores as `tag` the image `uploaded`, with the files that it keeps from `deployed`
 GET  /shoal/v1/directories/nodes             lists the nodes that have files in each `directory` of the query
