@@ -141,7 +141,7 @@ class SwarmLifecycle:
         await self._membership.switch_identity(replace(identity, managers=[identity.advertise]), force_new=True)
         await self._wait_for_manager()
         response = await self._manager.call("POST", "/shoal/v1/members/forced")
-        losses = msgspec.json.decode(response or b"{}", type=DataLossWarnings)  # empty in earlier releases
+        losses = msgspec.json.decode(response, type=DataLossWarnings)
         return InitResult(node_id=identity.node_id, warnings=losses.warnings)
 
     # -- join
