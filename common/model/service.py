@@ -34,7 +34,7 @@ from common.stored_messages import infer_failed_task, infer_reason
 
 SECOND = 1_000_000_000
 # The values of `Service.stop_cause`.
-STOPPED_AS_CANCELED = "canceled"  # a `stop` or `kill` named it while it ran
+STOPPED_AS_CANCELED = "canceled"  # a `stop` or `kill` named it while it ran, or it was only created
 STOPPED_AS_FINISHED = "finished"  # it had finished, and a deploy stored it as stopped instead of running it again
 _NO_NEW_PRIVILEGES = ("no-new-privileges", "no-new-privileges:true", "no-new-privileges=true")
 

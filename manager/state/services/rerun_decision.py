@@ -1,7 +1,7 @@
 """Decides whether a command runs a finished or canceled job again. This module has no clock and no I/O, and changes nothing.
 
 A job has *finished* if all of its tasks have ended for good. It is *canceled* if it has no restart policy, and a `stop` or `kill` named it
-while it ran. Such a job runs again only in these cases:
+while it ran, or `create` has only created it. Such a job runs again only in these cases:
 
 1. The command names it.
 2. The command's files enable it.

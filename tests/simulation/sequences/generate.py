@@ -168,6 +168,7 @@ def generate_job_steps(seed: int, length: int) -> list[str]:
             f"job-up {random.choice(('default', 'default', 'profile', 'second', 'restore', 'importer'))}": 4,
             f"job-cancel {random.choice(('stop', 'kill'))}": 1,
             f"job-compose {random.choice(('files', 'name'))} {random.choice(('stop', 'start', 'restart'))}": 4,
+            "job-create": 1,
             "job-apply": 1,
             "job-rollback": 1,
             "job-update-dependency": 1,

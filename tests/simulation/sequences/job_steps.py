@@ -61,6 +61,12 @@ class JobSteps:
         else:
             self._run("up", "-d", scope, allowed={scope, *self._last_enabled})
 
+    def do_job_create(self) -> None:
+        """Create the profile's jobs without running them."""
+        self._ensure_deployed()
+        self._last_enabled = {"warm", *_PROFILE_JOBS}
+        self._run("compose", "--profile", "tools", "create", allowed=())
+
     def do_job_cancel(self, command: str) -> None:
         self.do_job_up("importer")
         self._run("compose", command, "importer", allowed=())

@@ -40,6 +40,7 @@ SEQUENCES = {
         "job-up restore; job-up second; job-cancel stop; job-compose name restart; job-update-dependency; job-edit; "
         "job-rollback; job-compose files stop; job-compose files start"
     ),
+    "created jobs": "job-create; job-compose files stop; job-compose files start; job-up default; job-apply",
     "sidecar group": (
         f"sidecar-up all; {DRAIN_ALL}; sidecar-break debug; sidecar-volume app; reboot 0 120; partition 1 120; drain 0"
     ),

@@ -316,3 +316,15 @@ def test_rollback_recreates_a_removed_job_without_running_it(shop: Checkout, end
     assert latest_status(shop) == "succeeded"
     assert "importer" not in list_started(shop, "compose -p shop start")
     assert bool(shop.service("importer").get("Stopped")) == (ending != "running")
+
+
+def test_job_that_was_only_created_runs_only_if_it_is_named_or_enabled(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": APPLICATION})
+    laptop.shoal("env set KEY=first")
+    run(laptop, "compose --profile tools create")
+    assert list_started(laptop, "compose start") == {"web", "migrate", "warm", "adminer"}
+
+    run(laptop, "up -d")
+    for command in ("compose stop", "compose start", "compose restart", "compose -p shop restart"):
+        assert "restore" not in list_started(laptop, command), command
+    assert list_started(laptop, "compose start restore") == {"restore"}
