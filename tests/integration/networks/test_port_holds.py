@@ -38,7 +38,8 @@ def test_restart_takes_only_a_free_port(mode: str) -> None:
         assert hold.exists()
 
         host.run("sh", "-c", "kill $(cat /tmp/listener)")
-        until(lambda: not find_listeners(), "the process has left the port")
+        # The first restart's claim may reach the node only now, and the daemon then listens instead.
+        until(lambda: "busybox" not in find_listeners(), "the process has left the port")
         taken = restart()
         assert taken.returncode == 0, taken.stderr
         until(find_listeners, "the service has the port")
