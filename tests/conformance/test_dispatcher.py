@@ -310,7 +310,7 @@ async def test_unknown_nodes_and_invalid_messages_are_rejected_with_reason(harne
     async with harness.connect_worker() as peer:
         old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="29.7.0"))
         await peer.send(wire.Hello(node_id="n1", description=old))
-        assert "upgrade it to 0.2.0 first, then one minor version at a time" in await peer.receive_close_reason()
+        assert "upgrade it to 0.8.0 first, one minor version at a time" in await peer.receive_close_reason()
     large = NodeDescription(engine=EngineDescription(labels={"much": "x" * (1 << 20)}))
     async with harness.connect_worker() as peer:
         await peer.send(wire.Hello(node_id="n1", description=large))

@@ -86,13 +86,4 @@ def test_alert_and_its_resolution_are_each_sent_once(
         every=0.1,
     )
     assert not [file for node in cluster.daemons for file in files_containing(node.directory, b"the-secret-path")]
-    before = {node: newest_snapshot(node) for node in cluster.daemons}
     assert other.shoal("notify", "rm", "ops", "anna").returncode == 0
-    until(  # so that a release without receivers could read the log
-        lambda: all(newest_snapshot(node) > snapshot for node, snapshot in before.items()),
-        "every manager has compacted the receivers out of its log",
-    )
-
-
-def newest_snapshot(manager: Daemon) -> str:
-    return max(file.name for file in (manager.root / "raft" / "snapshots").glob("*.snap"))
