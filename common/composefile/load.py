@@ -200,6 +200,9 @@ def load_compose(
     With `compose_mode`, follow `docker compose` where it differs from `docker stack deploy`, and take the project name from
     `name`, COMPOSE_PROJECT_NAME, a file or the directory. `directory` overrides the project directory. See interpolate() for
     `needed_paths`.
+
+    Only a complete load, which can be deployed, rejects old spellings. The others serve commands that continue without the files
+    if those are invalid, so a rejection would silently change what they select.
     """
     project_variables = ProjectVariables()
     if isinstance(env, ProjectVariables):
@@ -217,7 +220,7 @@ def load_compose(
         with _locate_errors([file]):
             budget.add_values(file.content, "")
             if not variables:
-                return _check_spelling(file, file.content)
+                return with_current_names(file.content)
             result: dict[str, Any] = interpolate(
                 file.content,
                 env,
@@ -227,7 +230,9 @@ def load_compose(
                 on_unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
                 budget=budget,
             )
-            return _check_spelling(file, result)
+            if not needed_paths:
+                _check_spelling(file, result)
+            return with_current_names(result)  # a label may have dashes in one file and underscores in another
 
     @cache
     def parse_file(path: str) -> list[YamlDocument]:
@@ -294,13 +299,12 @@ def project_directory(paths: Sequence[str], override: str = "") -> str:
     return os.getcwd() if paths[0] == "-" else os.path.dirname(os.path.abspath(paths[0]))
 
 
-def _check_spelling(file: YamlDocument, content: dict[str, Any]) -> dict[str, Any]:
-    """Return the file's `content`, ready for merging. Raises InvalidFile with the line of each old spelling."""
+def _check_spelling(file: YamlDocument, content: dict[str, Any]) -> None:
+    """Raise InvalidFile with the line of each old spelling."""
     errors = find_old_spellings(content)[:MAX_ERRORS]
     problems = [FileProblem(*_find_line([file], error.where), error.message) for error in errors]
     if problems:
         raise InvalidFile(*sorted(problems))
-    return with_current_names(content)  # a label may have dashes in one file and underscores in another
 
 
 @contextmanager

@@ -11,6 +11,8 @@ from contextlib import ExitStack
 
 import pytest
 
+from common.version import VERSION
+from examples.lab.host import REPO
 from tests.harness.manual import Reader
 from tests.harness.release import PREVIOUS_RELEASE, install_release
 from tests.released.freeze import FROZEN, extract_frozen_files
@@ -80,5 +82,7 @@ def test_deploy_after_the_upgrade_rebuilds_no_image_and_restarts_no_task(nodes: 
     reader = _open_bystander(nodes[Setup.NEW_CLIENT])
     released_client = install_release(PREVIOUS_RELEASE) / "source"
 
-    reader.run(f"PYTHONPATH={released_client} shoal up --wait; shoal up --wait; shoal up --wait --build")
+    reader.run(f"PYTHONPATH={released_client} shoal up --wait")
+    # The reader keeps its variables from before the upgrade.
+    assert VERSION in reader.run(f"export PYTHONPATH={REPO}; shoal --version; shoal up --wait; shoal up --wait --build")
     assert reader.run(_DESCRIBE_BYSTANDER) == reader.run("cat released")

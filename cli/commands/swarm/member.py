@@ -36,7 +36,7 @@ from common.notation.renamed import VOLUME_POLICIES
 AVAILABILITY = click.Choice(["active", "pause", "drain"])
 
 
-def read_pem(path: str) -> str:
+def _read_pem_option(path: str) -> str:
     """Read a PEM file. Raises ValueError."""
     try:
         return read_text(path)
@@ -51,7 +51,7 @@ def parse_external_ca(text: str) -> dict[str, Any]:
         if name in ("protocol", "url"):
             result["Protocol" if name == "protocol" else "URL"] = value or ""
         elif name == "cacert":
-            result["CACert"] = read_pem(value or "")
+            result["CACert"] = _read_pem_option(value or "")
         else:
             result.setdefault("Options", {})[name] = value or ""
     if not result.get("Protocol") or not result.get("URL"):
@@ -60,7 +60,7 @@ def parse_external_ca(text: str) -> dict[str, Any]:
 
 
 def root_ca_options(base: str) -> Decorator:
-    pem = OptionValueType("pem-file", read_pem)
+    pem = OptionValueType("pem-file", _read_pem_option)
     return option_group(
         request_field_option(
             f"{base}CAConfig.SigningCACert",

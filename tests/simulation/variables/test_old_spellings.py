@@ -103,3 +103,25 @@ def test_output_of_compose_config_can_be_deployed_again(laptop: Checkout) -> Non
 def test_diff_of_revisions_has_current_spellings(laptop: Checkout) -> None:
     laptop.shoal("env set ALIAS=second --apply")
     assert "shoal.web.redirect_from: second.example.com" in laptop.shoal("stack diff shop 1 2")
+
+
+def test_restart_with_an_old_file_does_not_rerun_a_job_of_an_inactive_profile(laptop: Checkout) -> None:
+    services = "{db: {image: postgres, restart: always}, restore: {image: migrate, profiles: [tools]}}"
+    laptop.write({"compose.yaml": f"services: {services}\nvolumes: {{rows: {{x-shoal: {{after: never}}}}}}"})
+    with patch("common.composefile.load.find_old_spellings", return_value=[]):
+        laptop.shoal("compose --profile tools up -d")
+    laptop.cluster.wait(60)
+
+    assert "not running restore again" in laptop.shoal("compose restart")
+
+
+def test_import_with_an_old_file_keeps_the_format_of_its_env_file(laptop: Checkout) -> None:
+    web = "{image: app, x-shoal: {one_by_one: true}, env_file: [{path: app.env, format: raw}]}"
+    laptop.write({"compose.yaml": f"services: {{web: {web}}}", "app.env": "PASSWORD=old"})
+    with patch("common.composefile.load.find_old_spellings", return_value=[]):
+        laptop.shoal("up -d")
+
+    laptop.write({"app.env": 'PASSWORD="ab$$cd" #1'})
+    laptop.shoal("env import app.env")
+    laptop.shoal("env apply")
+    assert laptop.environment()["PASSWORD"] == '"ab$$cd" #1'

@@ -56,8 +56,8 @@ def dockerfile_parse_error(number: int, message: str) -> InvalidArgument:
 
 
 def split_dockerfile_lines(text: str) -> tuple[ParserDirectives, list[DockerfileLine]]:
-    """Return the parser directives and the logical lines of a text from decode_text(). Raises InvalidArgument naming the line."""
-    lines = text.split("\n")
+    """Return the parser directives and the logical lines. Raises InvalidArgument naming the line."""
+    lines = text.replace("\r\n", "\n").split("\n")  # `commit --change` and ONBUILD triggers come from no file
     if len(lines) > MAX_DOCKERFILE_LINES:
         raise InvalidArgument(f"the Dockerfile has more than {MAX_DOCKERFILE_LINES} lines")
     directives = _parse_directives(lines)
