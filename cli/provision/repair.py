@@ -17,7 +17,7 @@ from cli.provision.facts import HostFacts
 from cli.provision.findings import raise_errors
 from cli.provision.progress import RESUME_HINT, HostProgress, Report, wait_until
 from cli.provision.prompt import confirm_plan, show_plan
-from cli.provision.repair_plan import NodeRepair, RepairRequest, needs_repair, plan_repairs
+from cli.provision.repair_plan import NodeRepair, RepairRequest, check_member_releases, needs_repair, plan_repairs
 from cli.provision.survey import HostInspection
 from cli.provision.upgrade.cluster import UpgradingCluster
 from cli.provision.upgrade.lease import UpgradeLeaseHolder
@@ -48,6 +48,8 @@ def repair_nodes(
     cluster_id = listed_id if request.is_upgrade else context_id or listed_id
     members = [facts for facts in inspection.facts if facts.cluster_id == cluster_id]
     repairs, findings = plan_repairs([*filter(needs_repair, members)], request)
+    if any(repair.can_reinstall for repair in repairs):
+        findings += check_member_releases(members)
     raise_errors(findings)
     if not repairs:
         return False

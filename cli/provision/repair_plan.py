@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from cli.provision.checks import check_running_release
 from cli.provision.facts import HostFacts
 from cli.provision.findings import ERROR, Finding
 from cli.provision.upgrade.plan import check_installation
@@ -56,6 +57,13 @@ def plan_repairs(hosts: Sequence[HostFacts], request: RepairRequest) -> tuple[li
             can_reinstall = is_other_release and all(finding.severity != ERROR for finding in obstacles)
         repairs.append(NodeRepair(facts, can_reinstall))
     return repairs, findings
+
+
+def check_member_releases(members: Sequence[HostFacts]) -> Iterator[Finding]:
+    """Report the running nodes that a reinstalled manager would refuse."""
+    for facts in members:
+        if not needs_repair(facts):
+            yield from check_running_release(facts)
 
 
 def _check_reinstallation(facts: HostFacts, request: RepairRequest) -> Iterator[Finding]:

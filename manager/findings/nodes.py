@@ -95,7 +95,7 @@ def _suggest_node_recovery(view: StoreView, node: Node) -> str:
     elif directory := node.description.read_only_directory:
         remedy = f"the disk that holds {directory} is read-only: {READ_ONLY_REMEDY}"
     elif is_unsupported_version(get_node_version(node)):
-        remedy = describe_unsupported_release("the node")
+        remedy = f'{describe_unsupported_release("the node")} (see "Upgrade without SSH" in docs/guides/upgrade.md)'
     else:
         remedy = "check the machine and run `systemctl status shoald` on it, or repair it with `shoal cluster add HOST`"
         if managers := manager_addresses(view):

@@ -11,6 +11,7 @@ from cli.provision.findings import WARNING, Finding
 from cli.provision.nodes import ClusterNode
 from cli.provision.versions import check_downgrade, check_version_gap
 
+_DOWN_NODE_HINT = "It is down: if it is lost, remove it with `shoal node rm`"
 _MIN_REDUNDANT_MANAGERS = 3  # fewer cannot keep a quorum while one restarts
 
 
@@ -118,7 +119,8 @@ def _check_versions(
 ) -> Iterator[Finding]:
     installed = {upgrade.node.id: upgrade.installed_release for upgrade in pending}
     for node in nodes:
-        yield from check_version_gap(node.hostname, node.version, release)
+        for finding in check_version_gap(node.hostname, node.version, release):
+            yield finding if node.is_ready else Finding(node.hostname, f"{finding.text}. {_DOWN_NODE_HINT}")
         if node.id in installed:
             yield from check_downgrade(node.hostname, installed[node.id], release, is_allowed=allow_downgrade)
 

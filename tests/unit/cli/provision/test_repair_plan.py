@@ -6,7 +6,7 @@ import pytest
 
 from cli.provision.facts import DaemonFacts
 from cli.provision.nodes import ClusterNode
-from cli.provision.repair_plan import RepairRequest, needs_repair, plan_repairs
+from cli.provision.repair_plan import RepairRequest, check_member_releases, needs_repair, plan_repairs
 from cli.provision.replacement import find_former_nodes
 from tests.unit.cli.provision.fakes import debian_host
 
@@ -57,3 +57,9 @@ def test_repair_does_not_skip_a_release(is_upgrade: bool) -> None:
 def test_shared_hostname_or_alias_does_not_replace_another_server(signs: dict[str, str], is_replaced: bool) -> None:
     node = ClusterNode(id="old", version="0.3.0", is_ready=False, **signs)
     assert bool(find_former_nodes([debian_host()], [node])) == is_replaced
+
+
+def test_running_member_of_an_unsupported_release_is_reported_before_a_reinstallation() -> None:
+    members = [debian_host(**NODE, daemon=DaemonFacts("id"), data_version=version) for version in ("0.7.0", "0.8.0")]
+    [finding] = check_member_releases(members)
+    assert "upgrade it to 0.8.0 first" in finding.text
