@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.compose.find import ComposeProject
@@ -12,9 +12,6 @@ from cli.service.health import ServiceHealth, fetch_service_health
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import is_pre_start_job
 from common.composefile.normalize import drop_dependencies
-
-if TYPE_CHECKING:
-    pass
 
 PULL_POLICIES = ("always", "missing", "never")
 

@@ -32,7 +32,7 @@ from manager.state.scoped_view import (
     view_for_caller,
 )
 from manager.state.services.network_names import list_new_private_names
-from manager.store.base import Change, DeleteObject, PutObject, StoredObject, StoreView
+from manager.store.base import Change, PutObject, StoredObject, StoreView
 from manager.validation.confinement_policy import ConfinementPolicy, describe_role
 from manager.validation.preview_policy import check_preview_objects
 
@@ -84,11 +84,9 @@ def _authorize_deploy_user(view: StoreView, changes: Sequence[Change], identity:
 
 
 def _changes_own_pin(before: StoredObject | None, change: Change, identity: Caller) -> bool:
-    """Return whether the change creates or deletes a pin of the caller's stack that locates no host path."""
-    pin = change.object
-    if not isinstance(pin, SlotPin) or not identity.has_stack(pin.stack) or pin.local_paths:
-        return False
-    return before is None or isinstance(change, DeleteObject)
+    """Return whether the change concerns a pin of the caller's stack that locates no host path, before or afterward."""
+    pins = (change.object, before or change.object)
+    return all(isinstance(pin, SlotPin) and identity.has_stack(pin.stack) and not pin.local_paths for pin in pins)
 
 
 def _records_own_former_mounts(before: StoredObject | None, change: Change, identity: Caller) -> bool:

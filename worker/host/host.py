@@ -202,7 +202,6 @@ def _registry_config(settings: DaemonSettings) -> dict[str, Any]:
         "IndexConfigs": indexes,
         "Mirrors": mirrors[DEFAULT_DOMAIN] or None,
         "Own": local_registry_domain(settings.registry),  # the cluster's registry; Docker clients ignore this key
-        "Asks": True,  # clients of 0.3.0 and earlier resolve stack images themselves without it
         "AcceptsPushSource": True,  # 0.5.0 and earlier ignore a push's `source`, and would publish their own tag
     }
 

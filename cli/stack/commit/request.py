@@ -44,6 +44,7 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
         sections = normalize_project(project.compose, stack.local_node)
         files = read_secrets_and_configs(project.compose, project.only)
     selected = project.only or sections["services"]
+    stack.check_takeover(selected)
     shared = {
         name: built[builder] for name, builder in find_image_building_services(project).items() if builder in built
     }

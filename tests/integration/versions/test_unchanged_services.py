@@ -23,7 +23,7 @@ COMPOSE = f"""
 services:
   named: {{{IDLE}, image: plain, volumes: ["data:/data"]}}
   anonymous: {{{IDLE}, image: plain, volumes: [/data]}}
-  declared: {{{IDLE}, image: with-volume}}
+  declared: {{{IDLE}, image: with-volume, deploy: {{update_config: {{order: start-first}}}}}}
   other: {{{IDLE}, image: plain}}
 volumes: {{data: {{}}}}
 """
@@ -85,15 +85,22 @@ def test_service_that_the_previous_release_left_with_swarm_behavior_keeps_its_vo
         for service in DATA_SERVICES:
             old_client.exec(service, "echo precious >/data/row")
 
-        for host in (worker, manager):
+        for host in (manager, worker):
+            assert "needs Shoal 0.9.0 on all nodes" in project.try_shoal("up", "--wait").stderr
             host.install_current()
             host.stop()
             host.start()
-        lab.cluster.until_ready()
+            lab.cluster.until_ready()
+        lab.cluster.until(lambda: "shoal.0.8.0" not in manager.docker("node", "ls"), "both nodes report the upgrade")
         assert [project.exec(service, "cat /data/row") for service in DATA_SERVICES] == ["precious"] * 3
         assert list_tasks() == tasks
 
-        old_client.up()  # it still sends `Before`
+        # The tasks wait for the node that has their data.
+        project.shoal("node", "update", "--availability", "pause", manager.name)
+        old_client.shoal("up", "--detach")  # it still sends `Before`
+        until(lambda: "which is paused" in project.shoal("service", "ps", "--no-trunc", "shop_anonymous"), "it waits")
+        project.shoal("node", "update", "--availability", "active", manager.name)
+        old_client.up()
         assert set(list_tasks()).isdisjoint(tasks)
         assert [project.exec(service, "ls /data") for service in DATA_SERVICES] == ["row"] * 3
         for slot in ("shop_anonymous.1", "shop_declared.1"):
@@ -102,5 +109,5 @@ def test_service_that_the_previous_release_left_with_swarm_behavior_keeps_its_vo
         project.up()
         assert list_tasks() == tasks
 
-        project.up("--force-recreate")
-        assert [project.exec(service, "ls /data") for service in DATA_SERVICES] == ["row"] * 3
+        project.up("--force-recreate", "anonymous")
+        assert project.exec("anonymous", "ls /data") == "row"

@@ -36,7 +36,7 @@ from tests.simulation.sequences.world import NODES, VAULT, World
 INFO = {
     "Name": NODES[0],
     "Swarm": {"NodeID": NODES[0], "Nodes": len(NODES), "ControlAvailable": True},
-    "RegistryConfig": {"AcceptsPushSource": True, "Asks": True, "Own": "localhost:5000"},
+    "RegistryConfig": {"AcceptsPushSource": True, "Own": "localhost:5000"},
 }
 
 

@@ -25,6 +25,7 @@ BASE = ContainerConfig(env=["PATH=/bin", "A=1"], working_dir="/srv", labels={"ol
         ("USER 1000:1000", {"user": "1000:1000"}),
         ('VOLUME ["/a", "/b"]', {"volumes": {"/a": {}, "/b": {}}}),
         ("VOLUME /a /b", {"volumes": {"/a": {}, "/b": {}}}),
+        ("VOLUME /a \\\r\n /b", {"volumes": {"/a": {}, "/b": {}}}),
         ("WORKDIR sub", {"working_dir": "/srv/sub"}),
         ("WORKDIR /abs", {"working_dir": "/abs"}),
         ("ONBUILD RUN true", {"on_build": ["RUN true"]}),
