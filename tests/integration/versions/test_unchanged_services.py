@@ -95,10 +95,10 @@ def test_service_that_the_previous_release_left_with_swarm_behavior_keeps_its_vo
         assert [project.exec(service, "cat /data/row") for service in DATA_SERVICES] == ["precious"] * 3
         assert list_tasks() == tasks
 
-        # The tasks wait for the node that has their data.
+        # The tasks do not leave the node that has their data.
         project.shoal("node", "update", "--availability", "pause", manager.name)
-        old_client.shoal("up", "--detach")  # it still sends `Before`
-        until(lambda: "which is paused" in project.shoal("service", "ps", "--no-trunc", "shop_anonymous"), "it waits")
+        refused = old_client.try_shoal("up", "--wait")  # it still sends `Before`
+        assert f"the data of its previous task is on node {manager.name}, which is paused" in refused.stderr
         project.shoal("node", "update", "--availability", "active", manager.name)
         old_client.up()
         assert set(list_tasks()).isdisjoint(tasks)

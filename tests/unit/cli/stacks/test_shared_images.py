@@ -17,7 +17,6 @@ from common.composefile.load import MergedComposeFiles
 
 NODE: Any = SimpleNamespace(
     client=SimpleNamespace(shoal_version=""),
-    client=None,
     registry="r:5000",
     is_only_node=True,
     confines_images=False,
