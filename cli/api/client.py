@@ -73,12 +73,6 @@ class DaemonClient:
     def is_remote(self) -> bool:
         return not self._endpoint.path
 
-    @property
-    def shoal_version(self) -> str:
-        """The daemon's version according to its latest response, or "" if there was none or it is not Shoal's."""
-        product, _, version = (self._server or "").partition("/")
-        return version if product == "Shoal" else ""
-
     def get(self, path: str, **query: Any) -> Any:
         return self._request_json("GET", path, query, None)
 
@@ -177,7 +171,7 @@ class DaemonClient:
             response = exchange.read_response()
             self._server = response.headers.get("server", "")
             if path.startswith(_SHOAL_PATH_PREFIX):
-                self._check_release()
+                _check_release(self._server)
             _check_status(response, path)
         except BaseException:
             exchange.connection.close()
@@ -192,11 +186,13 @@ class DaemonClient:
         if self._server is None:
             with suppress(ApiError):  # an error response has the header too
                 self.stream("GET", "/_ping").close()
-        self._check_release()
+        _check_release(self._server or "")
 
-    def _check_release(self) -> None:
-        if is_unsupported_version(self.shoal_version):
-            raise CliError(describe_unsupported_release("the daemon's node"))
+
+def _check_release(server_header: str) -> None:
+    product, _, version = server_header.partition("/")
+    if product == "Shoal" and is_unsupported_version(version):
+        raise CliError(describe_unsupported_release("the daemon's node"))
 
 
 def _check_status(response: DaemonResponse, path: str) -> None:

@@ -62,7 +62,7 @@ def _preserve_executable(entry: Any, section: str, compose: MergedComposeFiles, 
     return entry
 
 
-def _with_compose_label(service: Entry, where: str) -> Entry:
+def with_compose_label(service: Entry, where: str) -> Entry:
     """Return the service's `deploy` section with the compose mode label added."""
     deploy = require_compose_map(service.get("deploy"), where)
     return {**deploy, "labels": {**as_labels(deploy.get("labels"), f"{where}.labels"), COMPOSE_MODE_LABEL: "true"}}
@@ -101,7 +101,7 @@ def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
 
     A service with a route is the exception, because its site must come back after a crash or a reboot.
     """
-    deploy = _with_compose_label(service, where)
+    deploy = with_compose_label(service, where)
     policy, restart = deploy.get("restart_policy"), service.get("restart")
     if isinstance(policy, dict):
         condition = _RESTART_CONDITIONS.get(as_str(policy.get("condition"), f"{where}.restart_policy.condition"))

@@ -6,6 +6,8 @@ The data of secrets and configs is sent separately and is never part of the proj
 from __future__ import annotations
 
 import re
+from contextlib import suppress
+from copy import copy
 from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
@@ -14,7 +16,7 @@ from common.compose.spelling import with_legacy_key_names
 from common.compose.values import as_str_list
 from common.composefile.bind_mounts import first_relative_bind_source, resolve_mounts, resolve_volumes
 from common.composefile.commands import normalize_command
-from common.composefile.compose_mode import apply_compose_mode, check_dependencies
+from common.composefile.compose_mode import apply_compose_mode, check_dependencies, with_compose_label
 from common.composefile.contents import SECTIONS, skippable_secrets_or_configs
 from common.composefile.env_files import resolve_environment, resolve_labels
 from common.composefile.load import MergedComposeFiles
@@ -38,6 +40,20 @@ def normalize_project(compose: MergedComposeFiles, node: LocalNode | None = None
     return with_legacy_key_names(
         {**compose.sections, **_needed_files(compose), "volumes": resolve_volumes(compose), "services": services}
     )
+
+
+def legacy_normalized_services(
+    compose: MergedComposeFiles, project: Sections, node: LocalNode | None = None
+) -> dict[str, Entry]:
+    """Return services as earlier releases normalized them, if that differs from `project`. Skip any that those releases rejected."""
+    stack, services = copy(compose), dict[str, Entry]()
+    stack.compose_mode = False
+    for name, service in project["services"].items():
+        with suppress(ComposeError):
+            legacy = with_legacy_key_names({"services": {name: _normalize_base(name, stack, node)}})["services"][name]
+            if {**legacy, "deploy": with_compose_label(legacy, "")} != service:
+                services[name] = legacy
+    return services
 
 
 def apply_profiles(
@@ -84,6 +100,15 @@ def _needed_files(compose: MergedComposeFiles) -> dict[str, dict[str, Entry]]:
 
 
 def _normalize_service(name: str, compose: MergedComposeFiles, node: LocalNode | None) -> Entry:
+    where = f"services.{name}"
+    service = _normalize_commands(_normalize_base(name, compose, node), compose, where)
+    if _BARE_IMAGE_ID.fullmatch(str(service.get("image"))):
+        service["image"] = f"sha256:{service['image']}"
+    return apply_compose_mode(service, compose, where) if compose.compose_mode else service
+
+
+def _normalize_base(name: str, compose: MergedComposeFiles, node: LocalNode | None) -> Entry:
+    """Apply the normalization steps that earlier releases also performed."""
     service, where = compose["services"][name], f"services.{name}"
     result = {key: value for key, value in service.items() if key not in ("env_file", "label_file")}
     if service.get("environment") or service.get("env_file"):
@@ -96,11 +121,7 @@ def _normalize_service(name: str, compose: MergedComposeFiles, node: LocalNode |
         result["security_opt"] = _normalize_security_opt(service["security_opt"], f"{where}.security_opt")
     if node and (directory := first_relative_bind_source(name, compose)):
         result[PINNED_NODE_KEY] = {"id": node.id, "reason": f"{directory} is a folder of node {node.name}"}
-
-    result = _normalize_commands(result, compose, where)
-    if _BARE_IMAGE_ID.fullmatch(str(result.get("image"))):
-        result["image"] = f"sha256:{result['image']}"
-    return apply_compose_mode(result, compose, where) if compose.compose_mode else result
+    return result
 
 
 def _normalize_commands(entry: Entry, compose: MergedComposeFiles, where: str) -> Entry:

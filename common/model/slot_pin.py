@@ -52,7 +52,6 @@ class SlotPin(Object, frozen=True, kw_only=True):
     - `writer_image`: the Docker Official Image or data store that last wrote to the host paths, with its digest.
     - `has_ports`: it publishes a fixed port only on its own node.
     - `repinned_at`: when a user last chose the node. Tasks that were created before then do not change it back.
-    - `swarm_task_id`: the task with Swarm's behavior whose anonymous volumes the slot's next task inherits. No node reports those.
     """
 
     spec: SlotPinSpec
@@ -71,7 +70,6 @@ class SlotPin(Object, frozen=True, kw_only=True):
     writer_image: str = ""
     has_ports: bool = False
     repinned_at: datetime = EPOCH
-    swarm_task_id: str = ""
 
     @property
     def local_paths(self) -> list[str]:

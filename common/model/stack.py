@@ -123,6 +123,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `only`: the services to deploy. Other services, and objects that these do not use, stay unchanged.
     - `dependencies`: the selected services that the command does not name.
     - `keep_networks`: leave existing networks unchanged even if their settings differ.
+    - `legacy_services`: the services with Swarm's behavior, used to detect unchanged files (manager/stacks/services/legacy.py).
     - `inactive`: services that no active profile enables. They stay unchanged if they exist.
     - `other_services`: those of another project (common/service_selection.py). They stay unless this one takes their place.
     - `always_enabled`: the services without profiles, if the command names services.
@@ -165,6 +166,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     only: list[str] = []
     dependencies: list[str] = []
     keep_networks: bool = False
+    legacy_services: dict[str, dict[str, Any]] = msgspec.field(name="Before", default_factory=dict)
     inactive: list[str] = []
     notes: list[str] = []
     renew_volumes: bool = False

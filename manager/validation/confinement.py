@@ -32,7 +32,7 @@ from manager.state.scoped_view import (
     view_for_caller,
 )
 from manager.state.services.network_names import list_new_private_names
-from manager.store.base import Change, PutObject, StoredObject, StoreView
+from manager.store.base import Change, DeleteObject, PutObject, StoredObject, StoreView
 from manager.validation.confinement_policy import ConfinementPolicy, describe_role
 from manager.validation.preview_policy import check_preview_objects
 
@@ -74,7 +74,7 @@ def _authorize_deploy_user(view: StoreView, changes: Sequence[Change], identity:
     for change in changes:
         kind: type[Any] = type(change.object)
         before = view.get(kind, change.object.id)
-        if _records_own_former_mounts(before, change, identity) or _changes_own_pin(before, change, identity):
+        if _records_own_former_mounts(before, change, identity) or _deletes_own_pin(change, identity):
             continue
         if before is not None:
             policy.check_owner(before)
@@ -83,10 +83,12 @@ def _authorize_deploy_user(view: StoreView, changes: Sequence[Change], identity:
             policy.check_settings(change.object)
 
 
-def _changes_own_pin(before: StoredObject | None, change: Change, identity: Caller) -> bool:
-    """Return whether the change concerns a pin of the caller's stack that locates no host path, before or afterward."""
-    pins = (change.object, before or change.object)
-    return all(isinstance(pin, SlotPin) and identity.has_stack(pin.stack) and not pin.local_paths for pin in pins)
+def _deletes_own_pin(change: Change, identity: Caller) -> bool:
+    """Return whether the change deletes a pin that `down --volumes` of the caller's stack makes obsolete."""
+    match change:
+        case DeleteObject(object=SlotPin() as pin):
+            return identity.has_stack(pin.stack) and not pin.local_paths
+    return False
 
 
 def _records_own_former_mounts(before: StoredObject | None, change: Change, identity: Caller) -> bool:

@@ -7,7 +7,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from common.api.parse import convert_json_object
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, GitOpsSource, Network, PinnedImage, Secret, Service, Stack, Task, TaskState
 from manager.stacks.deploys.capacity import add_capacity_errors_to_plan
@@ -192,6 +191,35 @@ def test_new_leader_finishes_stack_removal() -> None:
     )
 
 
+def test_service_from_earlier_release_is_kept_until_its_file_changes() -> None:
+    cluster = two_node_cluster()
+    old: dict[str, Any] = {"image": "busybox", "environment": {"A": "'1'"}}
+    new = {**old, "environment": {"A": "1"}, "deploy": RUN_ONCE_DEPLOY}
+
+    def redeploy(definition: dict[str, Any], **overrides: Any) -> set[str]:
+        before = {"web": {**old, **overrides}}
+        deploy_and_settle(
+            cluster, Deployment(project={"services": {"web": {**definition, **overrides}}}, legacy_services=before)
+        )
+        return live_task_ids(cluster)["shop_web"]
+
+    deploy_and_settle(cluster, Deployment(project={"services": {"web": old}}))
+    before, revision = live_task_ids(cluster)["shop_web"], cluster.view.revision
+    assert (redeploy(new), cluster.view.revision) == (before, revision)
+    assert before < redeploy(new, deploy={"replicas": 2})
+    assert before.isdisjoint(changed := redeploy(new, hostname="h"))
+    unchanged_env_ids = redeploy({**new, "environment": old["environment"]}, hostname="h")
+    assert changed.isdisjoint(unchanged_env_ids)
+    assert unchanged_env_ids.isdisjoint(redeploy(new, hostname="h")), (
+        "legacy settings must not apply once this release has deployed the service"
+    )
+    deploy_and_settle(cluster, Deployment(project={"services": {"web": old}}, keep_networks=True))
+    stack_deploy_ids = live_task_ids(cluster)["shop_web"]
+    assert stack_deploy_ids.isdisjoint(redeploy(new)), (
+        "legacy settings must not apply to a service created by `stack deploy`"
+    )
+
+
 def test_completed_services_rerun_on_next_deploy() -> None:
     cluster = two_node_cluster()
     once: dict[str, Any] = {"image": "busybox", "deploy": RUN_ONCE_DEPLOY}
@@ -318,38 +346,3 @@ def test_invalid_service_causes_no_error_about_its_network() -> None:
     with pytest.raises(DeployRejected, match="soon") as rejected:
         deploy_and_settle(cluster, Deployment(project={"services": {"web": {**web, "stop_grace_period": "soon"}}}))
     assert "network" not in str(rejected.value)
-
-
-def test_earlier_form_of_a_service_in_a_request_is_ignored() -> None:
-    cluster = two_node_cluster()
-    old = {"web": {"image": "busybox"}}
-    new = {"web": {"image": "busybox", "deploy": RUN_ONCE_DEPLOY}}
-    deploy_and_settle(cluster, Deployment(project={"services": old}))
-
-    deploy_and_settle(cluster, convert_json_object({"Project": {"services": new}, "Before": old}, Deployment))
-
-    (service,) = cluster.view.all(Service)
-    assert COMPOSE_MODE_LABEL in service.spec.labels
-
-
-@pytest.mark.parametrize(
-    ("mounts", "image_volumes", "stays"),
-    [(["/data"], {"db": []}, True), ([], {"db": ["/data"]}, True), ([], {}, True), ([], {"db": []}, False)],
-    ids=["mount", "image volume", "unknown image", "no volume"],
-)
-def test_swarm_service_stays_with_its_anonymous_volumes_when_up_takes_it_over(
-    mounts: list[str], image_volumes: dict[str, list[str]], stays: bool
-) -> None:
-    cluster = two_node_cluster()
-    db = {"image": "busybox", "volumes": mounts}
-    deploy_and_settle(cluster, Deployment(project={"services": {"db": db}}))
-    (old,) = cluster.view.all(Task)
-    crowd = {"image": "busybox", "deploy": {"replicas": 3, "placement": {"constraints": [f"node.id=={old.node_id}"]}}}
-    deploy_and_settle(cluster, Deployment(project={"services": {"db": db, "crowd": crowd}}))
-
-    services = {"db": {**db, "environment": {"A": "1"}, "deploy": RUN_ONCE_DEPLOY}, "crowd": crowd}
-    deploy_and_settle(cluster, Deployment(project={"services": services}, image_volumes=image_volumes))
-
-    (new,) = cluster.running(old.service_id)
-    assert new.id != old.id
-    assert (new.node_id == old.node_id) == stays

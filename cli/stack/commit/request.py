@@ -26,7 +26,7 @@ from common.compose.errors import ComposeError
 from common.compose.images import FOLLOW_ALL, KEEP_IF_STRICT, KEEP_OFFICIAL, UNBUILT_DIGEST
 from common.compose.names import Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
-from common.composefile.normalize import normalize_project
+from common.composefile.normalize import legacy_normalized_services, normalize_project
 from common.composefile.templates import build_variable_templates
 
 if TYPE_CHECKING:
@@ -41,22 +41,26 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
     """Build the request body. `built` holds (image, digest) for the services whose images were built here. Raises CliError."""
     project = checkout.project
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        sections = normalize_project(project.compose, stack.local_node)
+        local_node = stack.local_node
+        sections = normalize_project(project.compose, local_node)
         files = read_secrets_and_configs(project.compose, project.only)
     selected = project.only or sections["services"]
-    stack.check_takeover(selected)
     shared = {
         name: built[builder] for name, builder in find_image_building_services(project).items() if builder in built
     }
     built = {**shared, **built}
 
+    def prepare_services(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
+        services = with_built_image_mounts(project, services, built)
+        return {
+            name: _prepare_service(service, built.get(name) if name in selected else (service.get("image") or name, ""))
+            for name, service in services.items()
+        }
+
     images = {name: _pin_image(stack, name, digest) for name, (_, digest) in built.items()}
+    legacy = prepare_services(legacy_normalized_services(project.compose, sections, local_node))
     with_paths = stack.path_plan.project if stack.path_plan else sections
-    services = {
-        name: _prepare_service(service, built.get(name) if name in selected else (service.get("image") or name, ""))
-        for name, service in with_built_image_mounts(project, with_paths["services"], built).items()
-    }
-    prepared = {**with_paths, "services": services}
+    prepared = {**with_paths, "services": prepare_services(with_paths["services"])}
     templates = mark_untracked_secrets(checkout, build_variable_templates(project.compose))
     origin = {
         "Directory": project.files.directory,
@@ -79,7 +83,7 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
         origin["RemoveOrphans"] = True
     only = [*(stack.sent_project or project).only]
     inactive = [*project.inactive, *sorted(stack.spared_services)]
-    return encode_deployment(prepared, files, Images=images, Only=only, Inactive=inactive, **origin)
+    return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
 
 
 def _pin_image(stack: DeployedStack, name: str, digest: str) -> dict[str, Any]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Mapping
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import ApiError
 from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProject
 from cli.names.services import Service, compose_service_name, is_one_off
@@ -16,12 +16,10 @@ from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.service_files import describe_project, describe_service_files, list_recorded_services
 from cli.stack.deployed.unread_files import UnreadDeclarations, find_unread_declarations
 from common.compose.names import STACK_LABEL
-from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import cluster_service_name, display_service_name
 from common.composefile.normalize import LocalNode
 from common.service_selection import ServiceFacts, select_services
 from common.specs.database_ports import DatabasePort, find_database_ports
-from common.version import is_older_version
 
 if TYPE_CHECKING:
     from common.projectfiles.mounts import ProjectPathPlan
@@ -101,18 +99,6 @@ class DeployedStack:
         label = f"{STACK_LABEL}={self.name}"
         services: list[Service] = self._node.client.get("/services", filters={"label": [label]})
         return services
-
-    def check_takeover(self, keys: Collection[str]) -> None:
-        """Raise CliError if a manager of 0.8.0 would change one of these services from Swarm's behavior, and lose its volumes."""
-        if not is_older_version(self._node.client.shoal_version, "0.9.0.dev0"):
-            return
-        for service in self.services:
-            spec = service["Spec"]
-            if compose_service_name(service) in keys and not runtime_policy(spec.get("Labels")).retains_data:
-                raise CliError(
-                    f"changing service {spec['Name']} from Swarm's behavior to Compose's needs Shoal 0.9.0 on all nodes: "
-                    "run `shoal cluster upgrade` first"
-                )
 
     @cached_property
     def other_services(self) -> frozenset[str]:

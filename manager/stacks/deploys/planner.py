@@ -57,6 +57,7 @@ from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_con
 from manager.stacks.services.base_images import warn_about_older_bases
 from manager.stacks.services.confined_versions import retire_confined_versions
 from manager.stacks.services.enabled_services import record_enabled_services
+from manager.stacks.services.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.services.maintenance import carry_over_maintenance
 from manager.stacks.services.moved_tags import apply_moved_tag_policy
 from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
@@ -75,7 +76,6 @@ from manager.stacks.volumes.detached_volumes import (
 )
 from manager.stacks.volumes.failover_blockers import find_blocked_services
 from manager.stacks.volumes.shared_volumes import check_no_second_data_store, foreign_volume_warnings
-from manager.stacks.volumes.swarm_volumes import record_swarm_task_nodes
 from manager.stacks.volumes.volumes_from import order_owners_first, with_owner_versions
 from manager.state.overlay_view import UncommittedChangesView, view_after_changes
 from manager.state.previews.previews import find_group_of_stack
@@ -190,7 +190,6 @@ def plan_deploy(
     detachments = [*find_detachments(view, planner.planned_view, name, image_volumes, is_rollback=bool(restored))]
     notes += describe_detached_data(detachments)
     planner.changes += record_returning_volumes(planner.planned_view, name, image_volumes)
-    planner.changes += record_swarm_task_nodes(view, planner.planned_view, name, image_volumes)
     if revised != stack:
         planner.changes.append(PutObject(revised))
         planner.changes += release_redeployed_files(view, name, revised.current_revision.project)
@@ -228,6 +227,7 @@ def _is_edit_of_checkout(view: StoreView, prepared: PreparedDeployment) -> bool:
 
 
 def _limit_to_affected_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
+    prepared = keep_legacy_service_specs(view, prepared)
     prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
     prepared = keep_other_project(view, prepared)
     if prepared.deployment.only and not prepared.translated.errors:
@@ -248,7 +248,7 @@ def _has_effect(steps: Iterable[DeployPlanStep]) -> bool:
 
 def _append_revision(view: StoreView, stack: Stack, prepared: PreparedDeployment, vault: Vault, note: str) -> Stack:
     deployment = prepared.deployment
-    note = note or ("stack deploy" if deployment.keep_networks else "")
+    note = note or (STACK_DEPLOY_NOTE if deployment.keep_networks else "")
     specs = (replace(spec, traefik=True) for spec in prepared.services.values())
     hostnames = [*acme_hostnames(route for spec in specs for route in explicit_web_routes(spec))]
     files = {file.use: file.version for file in prepared.mounted_files if file.use.service in prepared.services}

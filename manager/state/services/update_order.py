@@ -12,7 +12,6 @@ from manager.state.services.policy import UpdateOrder, choose_update_order, reso
 from manager.state.tasks.canary import is_update_paused
 from manager.state.tasks.sidecars import list_sharers
 from manager.state.tasks.slots import choose_task_version, should_task_run
-from manager.state.volumes.slot_pins import find_stored_pin
 from manager.state.volumes.volumes import single_writer_volume
 from manager.store.base import StoreView
 
@@ -37,9 +36,6 @@ def overlapping_version(service: Service, task: Task) -> Version:
 def _has_unshared_volume(view: StoreView, service: Service, task: Task, policy: UpdatePolicy) -> bool:
     if not policy.is_configured and not task.status.stateless:
         return True  # only the worker knows the volumes that the image declares
-    pin = find_stored_pin(view, service.spec.name, task.slot)
-    if pin and pin.swarm_task_id == task.id:
-        return True  # its successor inherits its anonymous volumes
     return bool(single_writer_volume(view, service))
 
 

@@ -139,9 +139,7 @@ def _linked_services(view: StoreView, service: Service | None, pins: Sequence[Sl
 
 
 def move_pin(view: StoreView, pin: SlotPin, target: Node) -> Iterator[Change]:
-    moved = replace(
-        pin, node_id=target.id, node_name=node_name(target), volume_paths=[], repinned_at=view.now, swarm_task_id=""
-    )
+    moved = replace(pin, node_id=target.id, node_name=node_name(target), volume_paths=[], repinned_at=view.now)
     moved = replace(moved, volume_locations={}, read_only_paths=dict.fromkeys(pin.read_only_paths, ""))
     moved = replace(moved, possible_holders={})
     if pin.service_name:

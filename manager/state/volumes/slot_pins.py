@@ -159,7 +159,7 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
     The result has no ID unless the slot has a stored record.
     """
     stored = find_stored_pin(view, service.spec.name, slot)
-    task = find_last_started_task(view, service, slot, stored)
+    task = _last_started_task(view, service, slot, stored)
     placements = find_slot_placements(view, service.id, slot)
     if placements:
         node_id = placements[0].primary
@@ -187,9 +187,7 @@ def _pin_on_node(view: StoreView, service: Service, pin: SlotPin, task: Task | N
         pin = replace(pin, node_id=node_id, node_name=node_id, has_ports=False, possible_holders={})
         pin = replace(pin, host_paths=[], imported_paths=[], read_only_paths={}, volume_paths=[])
     if pin.service_id != service.id:
-        pin = replace(pin, service_id=service.id, volume_paths=[], swarm_task_id="")
-    if task is not None and task.id != pin.swarm_task_id:
-        pin = replace(pin, swarm_task_id="")
+        pin = replace(pin, service_id=service.id, volume_paths=[])
     if task is not None and task.node_id == node_id:
         pin = _with_task_usage(view, pin, service, task)
     if node := view.get(Node, node_id):
@@ -253,8 +251,6 @@ def describe_pinned_data(view: StoreView, pin: SlotPin, template: TaskSpec) -> s
     for path in mounted_local_paths(view, template) if recorded else ():
         if paths_overlap(path, recorded):
             return f"host path {path}"
-    if pin.swarm_task_id:
-        return "the data of its previous task"
     return f"anonymous volume {pin.volume_paths[0]}" if pin.volume_paths else ""
 
 
@@ -341,7 +337,7 @@ def _is_path_in_use(service: Service, pin: SlotPin, task: Task | None, path: str
     return path in pin.volume_paths and (is_update_unfinished or not is_settled)
 
 
-def find_last_started_task(view: StoreView, service: Service, slot: int, stored: SlotPin | None) -> Task | None:
+def _last_started_task(view: StoreView, service: Service, slot: int, stored: SlotPin | None) -> Task | None:
     tasks = [task for task in view.find(Task, "slot", f"{service.id}.{slot}") if has_task_started(task)]
     if stored is not None:
         tasks = [task for task in tasks if task.node_id == stored.node_id or task.created_at > stored.repinned_at]

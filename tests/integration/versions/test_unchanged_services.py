@@ -23,7 +23,7 @@ COMPOSE = f"""
 services:
   named: {{{IDLE}, image: plain, volumes: ["data:/data"]}}
   anonymous: {{{IDLE}, image: plain, volumes: [/data]}}
-  declared: {{{IDLE}, image: with-volume, deploy: {{update_config: {{order: start-first}}}}}}
+  declared: {{{IDLE}, image: with-volume}}
   other: {{{IDLE}, image: plain}}
 volumes: {{data: {{}}}}
 """
@@ -85,29 +85,16 @@ def test_service_that_the_previous_release_left_with_swarm_behavior_keeps_its_vo
         for service in DATA_SERVICES:
             old_client.exec(service, "echo precious >/data/row")
 
-        for host in (manager, worker):
-            assert "needs Shoal 0.9.0 on all nodes" in project.try_shoal("up", "--wait").stderr
+        def assert_deploy_changes_nothing(client: Project) -> None:
+            client.up()
+            assert list_tasks() == tasks
+            assert [client.exec(service, "cat /data/row") for service in DATA_SERVICES] == ["precious"] * 3
+
+        assert_deploy_changes_nothing(project)
+        for host in (worker, manager):
             host.install_current()
             host.stop()
             host.start()
-            lab.cluster.until_ready()
-        lab.cluster.until(lambda: "shoal.0.8.0" not in manager.docker("node", "ls"), "both nodes report the upgrade")
-        assert [project.exec(service, "cat /data/row") for service in DATA_SERVICES] == ["precious"] * 3
-        assert list_tasks() == tasks
-
-        # The tasks do not leave the node that has their data.
-        project.shoal("node", "update", "--availability", "pause", manager.name)
-        refused = old_client.try_shoal("up", "--wait")  # it still sends `Before`
-        assert f"the data of its previous task is on node {manager.name}, which is paused" in refused.stderr
-        project.shoal("node", "update", "--availability", "active", manager.name)
-        old_client.up()
-        assert set(list_tasks()).isdisjoint(tasks)
-        assert [project.exec(service, "ls /data") for service in DATA_SERVICES] == ["row"] * 3
-        for slot in ("shop_anonymous.1", "shop_declared.1"):
-            until(lambda slot=slot: slot in project.shoal("service", "pins"), f"{slot} is pinned", every=0.2)
-        tasks = list_tasks()
-        project.up()
-        assert list_tasks() == tasks
-
-        project.up("--force-recreate", "anonymous")
-        assert project.exec("anonymous", "ls /data") == "row"
+        lab.cluster.until_ready()
+        assert_deploy_changes_nothing(old_client)
+        assert_deploy_changes_nothing(project)

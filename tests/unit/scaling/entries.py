@@ -127,6 +127,8 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "Deployment.recreate": lambda n: "v0",
     "Deployment.checked_revisions": lambda n: "",
     "Deployment.only": lambda n: "v0",
+    "Deployment.legacy_services": lambda n: (f"v{n}", {"image": "busybox"}),
+    "Deployment.legacy_services[]": lambda n: (f"x-v{n}", "x"),
     "exposed_ports": lambda n: (f"{n + 1}/tcp", {}),
     "ContainerCreateRequest.volumes": lambda n: (f"/v{n}", {}),
     "ContainerConfig.volumes": lambda n: (f"/v{n}", {}),

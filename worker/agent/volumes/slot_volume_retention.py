@@ -48,8 +48,6 @@ class SlotVolumeRetention:
         """Add each volume that is new only because the predecessor still runs to the series of the predecessor's volume."""
         if inherited is None or not _mounts(container):
             return
-        await self._adopt_unlabeled_volumes(container)
-
         slot = _slot_of(container)
         running = (other for other in self._list_containers(slot) if other.is_alive)
         in_use = {path: self._volumes.get(name) for other in running for path, name in _mounts(other).items()}
@@ -102,13 +100,6 @@ class SlotVolumeRetention:
                 volume = read_slot_volume(self._volumes.get(name))
                 if volume_retention.is_deleted_with_container(volume, is_empty=self._volumes.is_empty(name)):
                     await self._delete_if_unused(name)
-
-    async def _adopt_unlabeled_volumes(self, container: Container) -> None:
-        """Add the volumes that the container has inherited from a Swarm task to its slot, which is then pinned to them."""
-        inherited = _mounts(container)
-        for point in container.record.mounts:
-            if point.destination in inherited and SLOT_LABEL not in (self._volumes.get(point.name).labels or {}):
-                await self._update_labels(point.name, point.labels)
 
     async def _record_crashes(self, slot: str, containers: Sequence[Container]) -> None:
         crashed = _mounted_names(filter(_has_crashed, containers))

@@ -27,7 +27,7 @@ from common.composefile.bind_mounts import first_relative_bind_source
 from common.composefile.contents import SECTIONS, read_secrets_and_configs
 from common.composefile.document import FileProblem, InvalidFile
 from common.composefile.load import MergedComposeFiles, load_compose
-from common.composefile.normalize import apply_profiles, normalize_project
+from common.composefile.normalize import apply_profiles, legacy_normalized_services, normalize_project
 from common.composefile.preview_variables import check_preview_variables
 from common.composefile.project_paths import find_project_paths
 from common.composefile.project_variables import read_project_variables
@@ -75,7 +75,10 @@ def read_compose_project(
     except ComposeError as error:
         _raise_errors([error], compose)
         raise
-    services = {name: _without_key(service, "profiles") for name, service in sections["services"].items()}
+    services, before = (
+        {name: _without_key(service, "profiles") for name, service in group.items()}
+        for group in (sections["services"], legacy_normalized_services(compose, sections))
+    )
     project = {section: dict(entries) for section, entries in sections.items()} | {"services": services}
     _raise_errors(translate_project(stack, project).errors, compose)
     contents = {f"{section}.{name}": data for section, group in files.items() for name, data in group.items()}
@@ -85,6 +88,7 @@ def read_compose_project(
         contents=contents,
         keep_contents=kept,
         templates=_build_templates(compose, base, kept),
+        legacy_services=before,
         inactive=inactive,
         is_edit="Editable" in stored,
         notes=[*compose.warnings, *notes],

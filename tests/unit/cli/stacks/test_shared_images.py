@@ -16,7 +16,7 @@ from cli.stack.deployed.stack import DeployedStack
 from common.composefile.load import MergedComposeFiles
 
 NODE: Any = SimpleNamespace(
-    client=SimpleNamespace(shoal_version=""),
+    client=None,
     registry="r:5000",
     is_only_node=True,
     confines_images=False,

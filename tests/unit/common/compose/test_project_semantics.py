@@ -10,7 +10,7 @@ from cli.compose.find import ComposeProject, ComposeProjectOptions, load_compose
 from common.compose.project import translate_project
 from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import load_compose
-from common.composefile.normalize import normalize_project
+from common.composefile.normalize import legacy_normalized_services, normalize_project
 from common.errors import InvalidArgument
 
 
@@ -208,6 +208,19 @@ def test_ignore_orphans_limits_deployment_to_listed_services(tmp_path: Path) -> 
     text = "services: {a: {image: x}, b: {image: x}}"
     assert load_project(tmp_path, text).only == []
     assert load_project(tmp_path, text, COMPOSE_IGNORE_ORPHANS="true").only == ["a", "b"]
+
+
+def test_legacy_form_is_sent_only_for_services_that_now_parse_differently(tmp_path: Path) -> None:
+    text = """services:
+      same: {image: x, restart: always, command: 'sh -c "a b"', volumes: ['v:/v'], deploy: {labels: [a=b], replicas: 2}}
+      once: {image: x}
+      text: {image: x, restart: always, command: a && b}
+    volumes: {v: }""".replace("\n    ", "\n")
+    compose = load_project(tmp_path, text).compose
+    assert legacy_normalized_services(compose, normalize_project(compose)) == {
+        "once": {"image": "x"},
+        "text": {"image": "x", "restart": "always", "command": "a && b"},
+    }
 
 
 @pytest.mark.parametrize(
