@@ -20,7 +20,7 @@ from tests.unit.cli.fake import fake_daemon, json_response
 
 STACK_PATH = "/shoal/v1/cluster/stacks/shop"
 PLAN = {"Name": "shop", "Steps": [], "Changed": False}
-INFO = {"Name": "server", "Swarm": {"NodeID": "n1"}, "RegistryConfig": {"Asks": True, "Own": "localhost:5000"}}
+INFO = {"Name": "server", "Swarm": {"NodeID": "n1"}, "RegistryConfig": {"Own": "localhost:5000"}}
 NO_PATHS = DeployedPaths()
 Run = Callable[..., tuple[int, str, str, list[str]]]
 
