@@ -46,10 +46,9 @@ class ConmonAttachSocket:
         return cls(connection)
 
     async def read(self) -> tuple[int, bytes] | None:
-        loop = asyncio.get_running_loop()
         while True:
             try:
-                record = await loop.sock_recv(self._socket, MAX_PACKET_PAYLOAD + 1)
+                record = await self._receive()
             except ConnectionResetError:  # the monitor exited with unread input; its output still follows
                 continue
             except OSError:
@@ -58,6 +57,16 @@ class ConmonAttachSocket:
                 return None
             if record[0] in (_STDOUT, _STDERR):
                 return record[0] - 1, record[1:]
+
+    async def _receive(self) -> bytes:
+        """Return the next packet, or b"" at the end of the output."""
+        loop = asyncio.get_running_loop()
+        if record := await loop.sock_recv(self._socket, MAX_PACKET_PAYLOAD + 1):
+            return record
+
+        # Linux checks for packets before it checks for a closed peer. If conmon sends its last ones and exits in between, a
+        # non-blocking read reports the end too early. No packet can arrive after that, so a second read is reliable.
+        return await loop.sock_recv(self._socket, MAX_PACKET_PAYLOAD + 1)
 
     async def write(self, data: bytes) -> None:
         """Write to stdin, waiting while the process is not reading. Raises ConnectionError if it has exited."""
