@@ -114,7 +114,8 @@ def test_unreadable_backup_leaves_the_service_running_with_its_data(page: Page, 
 
 
 def test_backup_that_may_not_fit_needs_a_second_confirmation(page: Page, shoald: Daemon) -> None:
-    page.route("**/restore/plan", lambda route: route.fulfill(json={"Warnings": ["the backup may not fit"]}))
+    plan = {"Warnings": ["the backup may not fit"], "MayNotFit": True}
+    page.route("**/restore/plan", lambda route: route.fulfill(json=plan))
     open_oldest_backup(page)
     page.get_by_label("Restore into a new volume").check()
     page.get_by_role("dialog").get_by_label("Name").fill("large")
