@@ -54,7 +54,7 @@ async def get_dashboard_session(_: web.Request) -> web.Response:
 
 async def _fetch_current_variables(manager: LocalManagerClient, path: str) -> Any:
     """Raise Unavailable if the manager does not respond, because the project would then lose its stored values."""
-    if not manager.has_manager:  # before the node's first deploy
+    if not manager.has_local_manager:  # before the node's first deploy
         return {}
     try:
         return msgspec.json.decode(await manager.call("GET", path, files="1"))

@@ -50,10 +50,6 @@ class LocalManagerClient:
     async def __aexit__(self, *_: object) -> None:
         await self._client.close()
 
-    @property
-    def has_manager(self) -> bool:
-        return self._membership.runs_manager
-
     def request(self, method: str, path: str, **options: Any) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
         """Start a request. `async with` raises aiohttp's errors if the manager does not respond.
 
