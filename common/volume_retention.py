@@ -12,7 +12,7 @@ back to the last good task's. Detaching dissolves the series, so that none of it
 
 **`down -v` with files** sends a `VolumeScope`. It deletes the named volumes that the files' enabled services mount, unless a service
 that Compose would leave mounts them too. One of an inactive profile does not count if it has exited and an enabled service writes
-to the volume. One of another project counts even with --remove-orphans. It also deletes, like `rm -v`, the anonymous volumes that
+to the volume. One of other compose files counts even with --remove-orphans. It also deletes, like `rm -v`, the anonymous volumes that
 are attached to the current slots of the enabled services, on each slot's latest node. Orphans keep theirs even with --remove-orphans.
 If the files fail to load, so does the command.
 
@@ -45,7 +45,7 @@ class VolumeScope(NamedTuple):
     inactive_services: Sequence[str] = ()
     volumes: Sequence[str] = ()  # those that these services mount, except external ones
     removes_orphans: bool = False
-    other_services: Sequence[str] = ()  # those of another project
+    other_services: Sequence[str] = ()  # those that the files do not cover
 
     def as_json(self) -> dict[str, Any]:
         return {

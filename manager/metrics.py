@@ -39,7 +39,7 @@ from manager.state.stack_policy import (
 )
 from manager.state.tasks.canary import awaits_approval
 from manager.state.tasks.runs import COMPLETE, last_run_error
-from manager.state.tasks.slots import is_job
+from manager.state.tasks.slots import has_job_mode
 from manager.state.tasks.task_counts import TaskCounts, count_service_tasks
 from manager.state.volumes.volume_lineage import has_current_replica
 from manager.state.web.web_certificates import names_in_use
@@ -250,7 +250,9 @@ def _add_transport_metrics(page: MetricsPage, stats: RaftTransportStats) -> None
 def _add_service_metrics(page: MetricsPage, view: StoreView, failed: Mapping[str, int]) -> None:
     """Add per-service metrics. `failed` maps service IDs to failure counts. Task gauges exclude jobs and completed tasks."""
     services = select_for_metrics(view, view.all(Service))
-    by_service = {service.spec.name: count_service_tasks(view, service) for service in services if not is_job(service)}
+    by_service = {
+        service.spec.name: count_service_tasks(view, service) for service in services if not has_job_mode(service)
+    }
     for name, help, count in _TASK_GAUGES:
         page.add_gauges(
             f"service_tasks_{name}", help, "service", {service: count(counts) for service, counts in by_service.items()}

@@ -181,6 +181,11 @@ class DaemonClient:
             raise exchange.send_error
         return response
 
+    @property
+    def server_version(self) -> str:
+        """The version of Shoal that sent the last response, or "" for Docker Engine."""
+        return _read_shoal_version(self._server or "")
+
     def _check_release_before_change(self) -> None:
         """Check the release first, because an unsupported one could ignore a part of the request and carry out the rest."""
         if self._server is None:
@@ -189,9 +194,13 @@ class DaemonClient:
         _check_release(self._server or "")
 
 
-def _check_release(server_header: str) -> None:
+def _read_shoal_version(server_header: str) -> str:
     product, _, version = server_header.partition("/")
-    if product == "Shoal" and is_unsupported_version(version):
+    return version if product == "Shoal" else ""
+
+
+def _check_release(server_header: str) -> None:
+    if is_unsupported_version(_read_shoal_version(server_header)):
         raise CliError(describe_unsupported_release("the daemon's node"))
 
 

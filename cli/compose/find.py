@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from copy import copy
 from typing import Any, NamedTuple
 
@@ -18,6 +19,7 @@ from cli.compose.diagnostics import (
 )
 from cli.escape import echo
 from common.compose.dependency_graph import parse_depends_on
+from common.compose.file_names import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES
 from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.keys import require_compose_map
 from common.compose.service_names import cluster_service_name
@@ -42,14 +44,10 @@ from common.composefile.load import (
 from common.composefile.normalize import apply_profiles
 from common.composefile.project_variables import ProjectVariables, default_env_files, read_project_variables
 from common.composefile.reader import ProjectFileReader
+from common.errors import InvalidArgument
 from common.fs.local_files import to_posix_path
 
 EXIT_NO_COMPOSE_FILE = 14  # same code as Docker Compose
-BASE_FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
-OVERRIDE_FILE_NAMES = tuple(
-    f"{name}.override.{end}" for name in ("compose", "docker-compose") for end in ("yml", "yaml")
-)
-COMPOSE_FILE_NAMES = (*BASE_FILE_NAMES, *OVERRIDE_FILE_NAMES)
 # The settings that decide which services and volumes a command covers.
 _SELECTION_PATHS = r"name|include|volumes|services\..+\.(profiles|extends|depends_on|links|volumes|volumes_from)"
 _IMAGE_PATHS = r"services\..+\.image"
@@ -99,14 +97,14 @@ class ComposeProject(NamedTuple):
     """Represents a loaded compose project.
 
     `only` lists the selected services, and is empty if all are selected. `inactive` lists the services that no active profile
-    enables. `keep_orphans` is set if the project is named after its directory, so that an unrelated one may have the same name.
+    enables. If the project `is_named_after_directory`, an unrelated one may have the same name.
     """
 
     name: str
     compose: MergedComposeFiles
     only: Sequence[str] = ()
     inactive: Sequence[str] = ()
-    keep_orphans: bool = False
+    is_named_after_directory: bool = False
     files: ProjectFiles = ProjectFiles()
     keeps_deployed_files: bool = False  # the command does not change the files of deployed project paths
     keeps_deployed_services: bool = False  # --no-recreate
@@ -114,9 +112,13 @@ class ComposeProject(NamedTuple):
     options: ComposeProjectOptions = ComposeProjectOptions()
     pulls_always: bool = False  # services with data follow their tags too
     import_choice: str = ASK_ABOUT_IMPORT
-    is_followed: bool = False  # the checkout is the cluster's own, of a followed repository
+    followed_root: str = ""  # the root of the checkout if that is the cluster's own, of a followed repository
     is_confirmed: bool = False  # differences from the deployed checkout are only reported, as with --yes
     remove_orphans: bool = False
+
+    @property
+    def is_followed(self) -> bool:
+        return bool(self.followed_root)
 
 
 class ProjectLoader:
@@ -234,7 +236,7 @@ class ProjectLoader:
             compose.with_selection(only) if only else compose,
             only,
             inactive,
-            keep_orphans=not (options.name or compose.preview_group)
+            is_named_after_directory=not (options.name or compose.preview_group)
             and _is_named_after(compose.name, compose.directory),
             files=self.find_files(),
             files_source=files_source,
@@ -255,14 +257,24 @@ class ProjectLoader:
         return read_service_names(self._reader, paths)
 
     @reporting_compose_errors()
-    def directory_scope(self) -> dict[str, str]:
-        """Return the query that limits a stack's removal to this project, or {} if the user chose the stack's name."""
-        if self._options.name or "-" in self._options.files:
-            return {}
-        directory = self.find_files().directory
-        if not _is_named_after(self.find_name(), directory):
-            return {}
-        return {"directory": directory, "services": ",".join(sorted(map(str, self.read_service_names())))}
+    def read_services_by_file(self) -> dict[str, set[str]]:
+        """Return the service names by the path of their file, even if it is invalid. An unreadable one has none."""
+        paths, _ = self._find_compose_files()
+        services: dict[str, set[str]] = {path: set() for path in paths}
+        for path in paths:
+            with suppress(InvalidArgument):
+                services[path] = {*map(str, read_service_names(self._reader, [path]))}
+        return services
+
+    @property
+    def names_files(self) -> bool:
+        """Whether -f or COMPOSE_FILE chooses the files."""
+        _, files_source = self._find_compose_files()
+        return bool(files_source)
+
+    @property
+    def is_named_after_directory(self) -> bool:
+        return not self._options.name and _is_named_after(self.find_name(), self.find_files().directory)
 
     def _merge_files(
         self, paths: Sequence[str], variables: ProjectVariables, *, interpolates: bool

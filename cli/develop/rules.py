@@ -10,11 +10,12 @@ from typing import Any, NamedTuple
 
 from cli.build.directory import DOCKERIGNORE, read_dockerignore
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
-from cli.compose.find import COMPOSE_FILE_NAMES, ComposeProject
+from cli.compose.find import ComposeProject
 from cli.escape import echo
 from cli.stack.build.config import ServiceImageBuild, plan_builds
 from common.compose.develop import REBUILD, SYNC_EXEC, DevelopWatchRule, parse_watch_rules
 from common.compose.errors import ComposeError
+from common.compose.file_names import COMPOSE_FILE_NAMES
 from common.compose.mount_syntax import expand_short_mount_syntax
 from common.compose.values import as_list, as_str
 from common.composefile.load import MergedComposeFiles

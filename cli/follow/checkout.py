@@ -67,7 +67,7 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     root = Path.cwd()
     project = load_followed_project(job, stored, node)
     is_confirmed = job.get("confirmed_commit") == job["source"]["Commit"]
-    project = project._replace(is_followed=True, is_confirmed=is_confirmed)
+    project = project._replace(followed_root=str(root), is_confirmed=is_confirmed)
     print(f"Stack {project.name} from {', '.join(project.files.names)}")
     warn_about_env_files(project)
     with reporting_compose_errors(file=project.compose):
@@ -77,8 +77,7 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     deploy.confirm()
 
     events.send({"KeepsCheckout": _can_keep_checkout(project)})
-    # Without a directory, every clone of the repository counts as the same project.
-    plan = deploy.build_and_commit({"Source": job["source"], "BuildAttempt": job["attempt"], "Directory": ""})
+    plan = deploy.build_and_commit({"Source": job["source"], "BuildAttempt": job["attempt"]})
 
     print_plan_notes(plan)
     print(*format_deploy_plan(mask_plan_values(plan, stored.values.values())), sep="\n")

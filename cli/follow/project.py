@@ -10,9 +10,7 @@ from cli.api.errors import CliError
 from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import (
-    BASE_FILE_NAMES,
     EXIT_NO_COMPOSE_FILE,
-    OVERRIDE_FILE_NAMES,
     ComposeProject,
     ComposeProjectOptions,
     InvalidProjectName,
@@ -28,6 +26,7 @@ from cli.follow.variables import (
     read_without_required_values,
 )
 from cli.stack.deployed.node import DeployTargetNode
+from common.compose.file_names import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES
 from common.compose.variables import DOTENV, StoredVariables, project_variables, stored_compose_files
 from common.composefile.load import sanitize_project_name
 from common.protocol.checkout_job import CheckoutJob

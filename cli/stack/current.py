@@ -85,7 +85,7 @@ def find_services_to_stop(session: CliSession, names: Sequence[str]) -> list[Ser
     if not names:
         return create_selector(session).select_to_stop()
     services = find_project_services(session, names, skip_undeployed=True)
-    create_selector(session).report_orphans(services)
+    create_selector(session).check_named(services)
     return services
 
 

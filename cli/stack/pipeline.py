@@ -58,24 +58,16 @@ class Deploy:
         self.confirmation = confirmation or Confirmation(yes=project.is_confirmed or self._is_preview)
 
         self._checkout = Checkout(project)
-        self._stack = self._read_stack(frozenset())
-
-    @property
-    def spared_services(self) -> frozenset[str]:
-        return self._stack.spared_services
+        self._stack = self._read_stack()
 
     def run(self) -> Plan:
         self.confirm()
         return self.build_and_commit()
 
     def check(self) -> list[Finding]:
-        findings = self._run_checks()
-        if self._spare(self.confirmation.find_strictly_kept(findings)):  # the other findings assumed their removal
-            removals = [finding for finding in findings if finding.removal]
-            self._findings = [*removals, *self._run_checks()]
-        return self._findings
+        if self._mode is not DeployMode.ONE_OFF and not self._options.body:
+            self._stack.require_selection()
 
-    def _run_checks(self) -> list[Finding]:
         self._findings = []
         try:
             with reporting_compose_errors(self._options.exit_code, self._checkout.project.compose):
@@ -94,7 +86,7 @@ class Deploy:
         findings = self.check()
         self.confirmation.raise_if_stopped(findings)
         findings = [*findings, *find_more()]
-        self._spare(self.confirmation.confirm(findings, self._find_moved_tags(findings)))
+        self.confirmation.confirm(findings, self._find_moved_tags(findings))
 
     def build_and_commit(self, fields: Mapping[str, Any] | None = None) -> Plan:
         """Call it after `confirm`. `fields` are added to the Deployment."""
@@ -134,29 +126,21 @@ class Deploy:
         notes = [finding.text for finding in self._findings if finding.in_plan]
         return self._images.annotate(with_notes(plan, notes))
 
-    def _read_stack(self, spared_services: frozenset[str]) -> DeployedStack:
+    def _read_stack(self) -> DeployedStack:
         forecast = Forecast(
             lambda: self._sender.plan(self._images.predict())["Steps"],
             self._images.describe_unfetched,
-            lambda: self._sender.find_removed_services(self._images.predict()),
             self._images.predict_platforms,
         )
-        return DeployedStack(self._node, self._checkout.project, forecast, spared_services)
-
-    def _spare(self, keys: frozenset[str]) -> bool:
-        """Keep these services out of the deploy. Return whether that changes it."""
-        if keys <= self.spared_services:
-            return False
-        self._stack = self._read_stack(self.spared_services | keys)
-        return True
+        return DeployedStack(self._node, self._checkout, forecast)
 
     def _check_again(self) -> None:
         """Read the stack again, and confirm the findings that are new."""
         client = self._node.client
         self._checkout = self._checkout.with_deployed_records(fetch_stored_variables(client, self._stack.name))
         self._node = DeployTargetNode(client)
-        self._stack = self._read_stack(self.spared_services)
-        self._spare(self.confirmation.confirm(self.check()))
+        self._stack = self._read_stack()
+        self.confirmation.confirm(self.check())
 
     def _find_moved_tags(self, findings: list[Finding]) -> list[str]:
         """A dry run resolves the tags. If neither a question nor a build precedes it, the commit does that instead."""

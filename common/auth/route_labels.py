@@ -45,6 +45,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/stacks/{name}/platforms": "build images",
     "/stacks/{name}/review": "review and approve the changes of deploy users",
     "/stacks/{name}/run": "run one-off commands",
+    "/stacks/{name}/selection": "deploy, start or stop stacks",
     "/stacks/{name}/variables/values": "read the values of variables",
     "/stacks/{name}/variables": "manage variables",
     "/store": "inspect the cluster store",

@@ -224,6 +224,7 @@ GET    /shoal/v1/cluster/stacks/{name}/builds/{id}   deploy              manager
 POST   /shoal/v1/cluster/stacks/{name}/builds/{id}/cancel deploy          managers
 GET    /shoal/v1/cluster/stacks/{name}/review                            managers
 POST   /shoal/v1/cluster/stacks/{name}/review/approve                    managers
+POST   /shoal/v1/cluster/stacks/{name}/selection     deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/sync          deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/down          deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/down/plan     deploy              managers

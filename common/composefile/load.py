@@ -54,7 +54,8 @@ class MergedComposeFiles:
     """Holds merged compose files before normalization.
 
     `sections` maps each section to its objects by name. `directory` is the base for relative paths, `name` is the project name if
-    there is one, and `env` has the values of `variables`. `paths` are the files that `reader` started from.
+    there is one, and `env` has the values of `variables`. `paths` are the files that `reader` started from,
+    and `services_by_file` lists the services that each of them declares or includes.
     See load_compose() for `compose_mode`.
     """
 
@@ -71,11 +72,13 @@ class MergedComposeFiles:
         ignored: Sequence[IgnoredKey] = (),
         budget: ComposeExpansionBudget | None = None,
         extension: Mapping[str, Any] | None = None,
+        services_by_file: Mapping[str, Collection[str]] = {},
         paths: Sequence[str] = (),
         reader: ProjectFileReader | None = None,
         variables: ProjectVariables | None = None,
     ) -> None:
         self.paths = paths
+        self.services_by_file = services_by_file
         self.reader = reader or ProjectFileReader()
         self.variables = variables or ProjectVariables()
         self.sections = sections
@@ -247,14 +250,18 @@ def load_compose(
 
     directory = project_directory(paths, directory)
     merged: dict[str, Any] = {}
+    declared: dict[str, set[str]] = {path: set() for path in paths}
     files = reader.read_documents(*paths)
     with _locate_errors(files):
         if compose_mode:
             env = {**env, "COMPOSE_PROJECT_NAME": name or _project_name(files, env, directory)}
         resolver = IncludeResolver(read, reader, env, directory, budget, allows_unresolved=bool(needed_paths))
         for file in files:
-            merged = merge_compose_maps(merged, resolver.resolve(interpolate_document(file, env)))
+            content = resolver.resolve(interpolate_document(file, env))
+            declared[file.name].update(_list_services(content))
+            merged = merge_compose_maps(merged, content)
         sections = _parse_sections(merged)
+        services_by_file = {path: _with_hooks(sections["services"], keys) for path, keys in declared.items()}
         name = env["COMPOSE_PROJECT_NAME"] if compose_mode else as_str(merged.get("name"), "name")
         if compose_mode:
             sections["services"] = expand_pre_start_hooks(name, add_implied_dependencies(sections["services"]))
@@ -271,6 +278,7 @@ def load_compose(
         ignored=ignored,
         budget=budget,
         extension=extension if isinstance(extension, dict) else None,
+        services_by_file=services_by_file,
         paths=paths,
         reader=reader,
         variables=project_variables._replace(included=resolver.env_files, included_contents=resolver.contents),
@@ -288,9 +296,18 @@ def read_project_name(
 
 def read_service_names(reader: ProjectFileReader, paths: Sequence[str]) -> set[str]:
     """Return the service names, even if the files are otherwise invalid. Raises InvalidArgument."""
-    sections = [file.content.get("services") for file in reader.read_documents(*paths)]
-    entries = [entry for services in sections if isinstance(services, dict) for entry in services.items()]
-    return {key for name, service in entries for key in (name, *pre_start_job_names(name, service))}
+    sections = [_list_services(file.content) for file in reader.read_documents(*paths)]
+    return {key for services in sections for key in _with_hooks(services, services)}
+
+
+def _list_services(content: Mapping[str, Any]) -> Mapping[str, Any]:
+    services = content.get("services")
+    return services if isinstance(services, dict) else {}
+
+
+def _with_hooks(services: Mapping[str, Any], names: Collection[str]) -> set[str]:
+    """Return those of the names that `services` has, and the jobs of their `pre_start` hooks."""
+    return {key for name in names if name in services for key in (name, *pre_start_job_names(name, services[name]))}
 
 
 def project_directory(paths: Sequence[str], override: str = "") -> str:

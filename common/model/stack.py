@@ -55,6 +55,32 @@ class ProjectOrigin(Spec, frozen=True, kw_only=True):
     checkout: str = ""
 
 
+class ProjectIdentity(Spec, frozen=True, kw_only=True):
+    """Identifies a project on every machine (manager/stacks/selection/file_sets.py). Each field is "" if it is unknown.
+
+    - `repository`, `path`: the normalized remote of its Git repository, and its directory in that repository.
+    - `directory`, `checkout`: its directory on the client, and the ID of that directory's CheckoutIdentity.
+    - `id`: a digest of the repository, the path and the names of the files. Version 0.8.0 knows no other name for a repository.
+    """
+
+    repository: str = ""
+    path: str = ""
+    directory: str = ""
+    checkout: str = ""
+    id: str = ""
+
+
+class CommandFiles(Spec, frozen=True, kw_only=True):
+    """Describes the compose files of a command. `is_named` means that -f or COMPOSE_FILE chose them.
+
+    `services` lists, by the name of each file, the compose keys that it or its included files declare in any profile.
+    """
+
+    project: ProjectIdentity
+    is_named: bool = False
+    services: dict[str, list[str]] = {}
+
+
 class RevisionSource(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Names the Git commit that was deployed. With `uncommitted`, the checkout differed from it."""
 
@@ -125,7 +151,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `keep_networks`: leave existing networks unchanged even if their settings differ.
     - `legacy_services`: the services with Swarm's behavior, used to detect unchanged files (manager/stacks/services/legacy.py).
     - `inactive`: services that no active profile enables. They stay unchanged if they exist.
-    - `other_services`: those of another project (common/service_selection.py). They stay unless this one takes their place.
+    - `files`: the compose files that the project was read from. Without them, the deploy covers the whole stack.
+    - `directory`, `project_id`, `other_services`: what clients of 0.8.0 send instead of `files`. The `other_services` stay.
     - `always_enabled`: the services without profiles, if the command names services.
     - `checked_paths`: see manager/stacks/paths/checked_paths.py.
     - `is_edit`: the project is an edited revision, which has all of the stack's services and none of their profiles.
@@ -134,10 +161,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `volumes`: this stack's volumes on the node that received the request.
     - `local_networks`: the names of that node's own networks if it is for development; None if unknown, as in a rollback.
     - `stale_tasks`: the IDs of that node's tasks whose image tag now refers to another image there.
-    - `directory`: the project directory on the client.
-    - `project_id`: identifies the compose files in all clones of their Git repository.
-    - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
-    - `remove_orphans`: remove services that are not in the project even if their runtime policy keeps them.
+    - `remove_orphans`: remove all services that the files do not declare.
     - `origin`: the files that the project was read from, which clients compare before the next deploy.
     - `source`: the commit of the project's checkout, if it has one.
     - `build_attempt`: the attempt of a followed stack's build that sends this deployment.
@@ -174,7 +198,6 @@ class Deployment(Spec, frozen=True, kw_only=True):
     stale_tasks: list[str] = []
     directory: str = ""
     project_id: str = ""
-    keep_orphans: bool = False
     remove_orphans: bool = False
     origin: ProjectOrigin | None = None
     source: RevisionSource | None = None
@@ -198,6 +221,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     data_store_tags: Literal["follow", "keep if strict", "keep"] = "follow"
     checked_paths: dict[str, bool] = {}
     describes_bases: bool = False
+    files: CommandFiles | None = None
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):
@@ -355,8 +379,24 @@ class RemovedService(Spec, frozen=True, kw_only=True):
     former_services: tuple[tuple[str, int], ...] = ()
 
 
+class DeployedFile(Spec, frozen=True, kw_only=True):
+    """Lists the services that a compose file declared at its last deploy, and those that it had declared before."""
+
+    declared: list[str] = []
+    deleted: list[str] = []
+
+
+class FileSet(Spec, frozen=True, kw_only=True):
+    """Records the compose files of a project that were last deployed together, by name, and the services that this enabled."""
+
+    project: ProjectIdentity
+    is_named: bool = False
+    files: dict[str, DeployedFile] = {}
+    enabled: list[str] = []
+
+
 class StackProject(Spec, frozen=True, kw_only=True):
-    """Lists the compose keys of the services that were deployed from one set of files. `has_named_files` is `ProjectOrigin.named`."""
+    """Lists the services that the same file sets enable. With `has_named_files`, they may not be the stack's application."""
 
     services: list[str] = []
     has_named_files: bool = False
@@ -381,10 +421,11 @@ class Stack(Object, frozen=True, kw_only=True):
     - `sync_requests`, `syncs_served`: how many polls users have requested, and how many of those have finished.
     - `files`: the generation of each project volume, by name (manager/state/stacks/path_files.py).
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
-    - `project_ids`: the `Deployment.project_id` of each of those directories.
+    - `project_ids`: the `ProjectIdentity.id` of each of those directories.
+    - `file_sets`: the files that declare each service, in the order of their deploys (manager/stacks/selection/file_sets.py).
     - `removed_services`: those that deploys have removed, oldest first (manager/stacks/services/removed_services.py).
-    - `enabled_services`: see manager/stacks/services/enabled_services.py. Versions before 0.7.0 do not record them.
-    - `projects`: see manager/stacks/services/projects.py. Versions before 0.8.0 do not record them.
+    - `enabled_services`: see manager/stacks/selection/enabled_services.py. Versions before 0.7.0 do not record them.
+    - `projects`: see manager/stacks/selection/projects.py. Versions before 0.8.0 do not record them.
     - `ended_jobs`: see manager/state/stacks/ended_jobs.py. Versions before 0.8.0 do not record them.
     - `checked_paths`: see manager/stacks/paths/checked_paths.py. Versions before 0.8.0 do not record them.
     - `unapproved_user`, `unapproved_deploys`: see manager/state/access/commit_inputs.py.
@@ -421,6 +462,7 @@ class Stack(Object, frozen=True, kw_only=True):
     has_webhook_call: bool = False
     unapproved_deploys: UnapprovedDeploys | None = None
     canceled_build: int = 0
+    file_sets: list[FileSet] = []
 
     @property
     def current_revision(self) -> Revision:

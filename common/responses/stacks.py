@@ -117,6 +117,14 @@ class StackSummaryJson(StackOriginsJson, total=False):
     Source: SourceJson | None
 
 
+class SelectionJson(TypedDict):
+    """Describes the response of POST /cluster/stacks/{name}/selection: see manager/stacks/selection/coverage.py."""
+
+    Orphans: list[str]
+    Others: list[str]
+    Needed: list[str]
+
+
 class CommitRoleJson(TypedDict):
     Role: str
     Description: str

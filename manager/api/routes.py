@@ -36,6 +36,7 @@ from manager.api.services.start_stop import ServiceStartStopApi
 from manager.api.services.tasks import TasksApi
 from manager.api.stacks.compose_imports import ComposeImportsApi
 from manager.api.stacks.connect import ConnectApi
+from manager.api.stacks.selection import SelectionApi
 from manager.api.stacks.stack_builds import StackBuildsApi
 from manager.api.stacks.stack_removal import StackRemovalApi
 from manager.api.stacks.stack_variables import StackVariablesApi
@@ -81,6 +82,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         ImageBuildsApi,
         BuildPlatformsApi,
         StackBuildsApi,
+        SelectionApi,
         StackRemovalApi,
         StackVariablesApi,
         StackWebhooksApi,

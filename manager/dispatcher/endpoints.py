@@ -31,7 +31,7 @@ from manager.state.services.network_names import (
 from manager.state.services.port_claims import port_claim
 from manager.state.services.replacement import is_replacing_task
 from manager.state.tasks.scale import wakes_on_request
-from manager.state.tasks.slots import desired_replicas, is_handing_over, is_job, is_on_lost_node
+from manager.state.tasks.slots import desired_replicas, has_job_mode, is_handing_over, is_on_lost_node
 from manager.state.tasks.specs import route_ports, target_port_overrides, task_template_at_version
 from manager.state.tasks.task_counts import permanently_finished_tasks
 from manager.state.web.maintenance import apply_maintenance
@@ -115,7 +115,7 @@ def _required_service_names(service: Service) -> tuple[str, ...]:
 
 
 def _is_dormant(view: StoreView, service: Service, backends: list[Backend]) -> bool:
-    if is_job(service) or service.stopped or desired_replicas(service.spec.mode) == 0:
+    if has_job_mode(service) or service.stopped or desired_replicas(service.spec.mode) == 0:
         return True
     return not backends and any(permanently_finished_tasks(view, service, "complete"))
 
@@ -242,7 +242,7 @@ def _backends(
 
 def _receives_traffic(service: Service, *, is_ingress: bool) -> bool:
     """Return whether the service's tasks can be backends. Among jobs, only a one-off command is, for the ports that it publishes."""
-    return not is_job(service) or (is_ingress and ONE_OFF_LABEL in service.spec.labels)
+    return not has_job_mode(service) or (is_ingress and ONE_OFF_LABEL in service.spec.labels)
 
 
 def _without_replaced_tasks(started: dict[str, Task]) -> dict[str, Task]:
@@ -354,7 +354,7 @@ def _service_hostname(view: StoreView, service: Service) -> str:
     container = service.spec.task_template.container_spec
     if container is None or "{{" in container.hostname or not runtime_policy(service.spec.labels).has_project_names:
         return ""
-    if is_job(service) or not _can_resolve_hostname(view, service, container.hostname):
+    if has_job_mode(service) or not _can_resolve_hostname(view, service, container.hostname):
         return ""
     return container.hostname
 

@@ -43,7 +43,7 @@ from manager.state.services.network_names import has_private_hostname
 from manager.state.services.policy import must_reopen_ports
 from manager.state.services.port_claims import port_claim
 from manager.state.stacks.path_files import find_task_generations
-from manager.state.tasks.slots import is_job
+from manager.state.tasks.slots import has_job_mode
 from manager.state.tasks.specs import with_spec_and_networks
 from manager.store.base import StoreView
 from manager.store.indices import base_slot_key, referenced_config_ids, referenced_secret_ids
@@ -321,7 +321,7 @@ class NodeAssignments:
 
     def _route_ports(self, service: Service, task: Task) -> tuple[int, ...]:
         """Return the ports that the worker waits for when the task starts and stops. A stopped service does not wait."""
-        waits = not (is_job(service) or service.stopped)
+        waits = not (has_job_mode(service) or service.stopped)
         return self._subscriptions.route_ports(service, task) if waits else ()
 
     def _mark_standby_groups(self, view: StoreView, id: str, placement: VolumePlacement | None) -> None:

@@ -10,7 +10,7 @@ from manager.findings.verdict import ServiceAssessor
 from manager.stacks.history.serving import describe_serving
 from manager.stacks.revisions import find_stack
 from manager.state.services.health import CONVERGING, HEALTHY
-from manager.state.tasks.slots import is_job
+from manager.state.tasks.slots import has_job_mode
 from manager.store.base import StoreView
 
 
@@ -19,7 +19,7 @@ def describe_stack_state(view: StoreView, name: str) -> str:
     services = [each for each in members if not each.pending_delete and ONE_OFF_LABEL not in each.spec.labels]
     if not services:
         return "not deployed"
-    servers = [service for service in services if not is_job(service)]
+    servers = [service for service in services if not has_job_mode(service)]
     if all(service.stopped for service in servers or services):
         return "stopped"
 

@@ -24,14 +24,12 @@ def find_cluster_version(view: StoreView) -> str:
     return lowest
 
 
-def check_cluster_version(view: StoreView, release: str, feature: str) -> None:
+def check_cluster_version(view: StoreView, release: str, feature: str, *, only_managers: bool = False) -> None:
     """Raise Conflict, which names the older nodes, unless all nodes run `release`, one of its development builds, or a later one."""
-    first_build = f"{release}.dev0"
-    if not is_older_version(find_cluster_version(view), first_build):
-        return
-
-    older = sorted(node_name(node) for node in view.all(Node) if is_older_version(get_node_version(node), first_build))
-    raise Conflict(
-        f"{feature} needs Shoal {release} on all nodes, but an older release runs on {summarize_names(older)}: "
-        "run `shoal cluster upgrade`, and remove any lost node with `shoal node rm`"
-    )
+    nodes = view.find(Node, "role", "manager") if only_managers else view.all(Node)
+    older = sorted(node_name(node) for node in nodes if is_older_version(get_node_version(node), f"{release}.dev0"))
+    if older:
+        raise Conflict(
+            f"{feature} needs Shoal {release} on all {'managers' if only_managers else 'nodes'}, but an older release "
+            f"runs on {summarize_names(older)}: run `shoal cluster upgrade`, and remove any lost node with `shoal node rm`"
+        )

@@ -38,7 +38,7 @@ from manager.state.tasks.slots import (
     current_generation,
     current_job_iteration,
     desired_replicas,
-    is_job,
+    has_job_mode,
     without_dependency_wait,
 )
 from manager.state.tasks.specs import (
@@ -185,7 +185,7 @@ def admit_new_service(
         check_task_count(view, None, service)
     if spec.schedule:
         return without_scheduled_run(view, reschedule_job(service, service, view.now))
-    return replace(service, job_status=JobStatus(last_execution=view.now)) if is_job(service) else service
+    return replace(service, job_status=JobStatus(last_execution=view.now)) if has_job_mode(service) else service
 
 
 def admit_service_update(
@@ -197,7 +197,7 @@ def admit_service_update(
 ) -> Service:
     identity = caller.current_caller()
     spec = _admit_spec(view, requested, service, identity, planned, origin)
-    in_place = not is_job(service)
+    in_place = not has_job_mode(service)
     updated = apply_service_spec(service, spec, in_place=in_place)
     keeps_tasks = not is_replaced_version(updated, service.spec_version.index)
     if keeps_tasks and needs_new_tasks_to_verify(view, service, spec):
@@ -300,7 +300,7 @@ def readmit_service(view: StoreView, service: Service) -> Service:
     This is not an update: a job does not run again, a stopped service stays stopped, and the previous spec is kept.
     """
     spec = _readmit_spec(view, service.spec, service, caller.current_caller(), keeps_limits=True)
-    if is_job(service):
+    if has_job_mode(service):
         return replace(service, spec=spec)
     return with_stop_of(service, with_policy(apply_service_spec(service, spec)))
 
@@ -325,7 +325,7 @@ def refresh_traefik_middlewares(view: StoreView, service: Service) -> Service:
         _check_added_hostnames(view, service.spec, spec)
     except ShoalError:
         spec = replace(spec, traefik_middlewares={})
-    if is_job(service) or uses_ingress(spec) == uses_ingress(service.spec):
+    if has_job_mode(service) or uses_ingress(spec) == uses_ingress(service.spec):
         return replace(service, spec=spec)
     return with_stop_of(service, with_policy(apply_service_spec(service, spec)))
 
@@ -349,7 +349,7 @@ def _check_added_hostnames(view: StoreView, old: ServiceSpec, spec: ServiceSpec)
 
 def advance_job_iteration(view: StoreView, before: Service, after: Service) -> Service:
     """Start a job's next iteration after an update. A scheduled job is rescheduled instead."""
-    if not is_job(after):
+    if not has_job_mode(after):
         return after
     if after.spec.schedule:
         return without_scheduled_run(view, reschedule_job(before, after, view.now))

@@ -13,7 +13,7 @@ from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import paths_overlap
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name
-from manager.state.tasks.slots import desired_replicas, is_job, should_task_run
+from manager.state.tasks.slots import desired_replicas, has_job_mode, should_task_run
 from manager.state.volumes.colocation import SERVICE_LINKS, find_group
 from manager.state.volumes.slot_pins import (
     current_slot_pins,
@@ -53,7 +53,7 @@ def check_host_paths_located(view: StoreView, service: Service, spec: ServiceSpe
 
     Earlier releases stored no pins, and deleted the tasks of a service that was stopped or scaled to zero.
     """
-    if not is_pinnable(spec) or is_job(service) or not desired_replicas(spec.mode):
+    if not is_pinnable(spec) or has_job_mode(service) or not desired_replicas(spec.mode):
         return
     earlier = written_local_paths(view, service.spec.task_template)
     paths = [path for path in written_local_paths(view, spec.task_template) if path in earlier]

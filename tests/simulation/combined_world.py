@@ -45,7 +45,7 @@ from manager.stacks.services.rerun import start_service
 from manager.state.tasks.canary import awaits_approval, promote_canary
 from manager.state.tasks.runs import run_blocked_reason
 from manager.state.tasks.scale import with_replica_count
-from manager.state.tasks.slots import desired_replicas, is_job, should_task_run
+from manager.state.tasks.slots import desired_replicas, has_job_mode, should_task_run
 from manager.state.tasks.specs import task_spec
 from manager.store.base import Change, PutObject
 from manager.validation import admission
@@ -245,7 +245,7 @@ class CombinedWorld(Simulation):
         self.commit(PutObject(replace(service, stopped=True)))
 
     def _run_job(self, service: Service) -> None:
-        if is_job(service) and not service.stopped and not run_blocked_reason(service):
+        if has_job_mode(service) and not service.stopped and not run_blocked_reason(service):
             self.commit(PutObject(admission.admit_job_run(self.view, service, None)))
 
     def _kill_task(self, service: Service) -> None:

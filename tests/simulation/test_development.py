@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from manager.stacks.services.orphans import keep_orphaned_services
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
@@ -19,7 +20,6 @@ from manager.stacks.plans.plan import DeployPlan, DeployRejected
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.stacks.services.one_off import OneOffOptions
-from manager.stacks.services.orphans import keep_orphaned_services
 from manager.stacks.services.rerun import start_service
 from manager.state.overlay_view import view_after_changes
 from manager.state.services.health import assess_health

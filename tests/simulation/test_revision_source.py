@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.stack.checkout.repository import normalize_remote
+from common.text.git_addresses import normalize_remote
 from manager.findings.finding import Kind
 from tests.harness.findings import list_alerts
 from tests.harness.git_repository import GitRepository

@@ -70,9 +70,7 @@ def create(
     if build and no_build:
         raise CliError("--build and --no-build are mutually exclusive")
     project = load_and_announce_project(session, ProjectLoader(project_options_from(session, given)))
-    project = project._replace(is_confirmed=yes, keeps_deployed_services=no_recreate)
-    if remove_orphans:
-        project = project._replace(keep_orphans=False, remove_orphans=True)
+    project = project._replace(is_confirmed=yes, keeps_deployed_services=no_recreate, remove_orphans=remove_orphans)
     if pull:
         project = override_pull_policy(project, pull)
     node = DeployTargetNode(session.client)
@@ -98,9 +96,8 @@ def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple
     loader = ProjectLoader(project_options_from(session, {}))
     removable = None if stop else fetch_stopped_service_ids(session.client, stack)
     if names:
-        named = find_project_services(session, names, skip_undeployed=True)
+        named = find_services_to_stop(session, names)
         services = [service for service in named if removable is None or service["ID"] in removable]
-        create_selector(session, loader).check_named(names)
         selected = None
     else:
         selector = create_selector(session, loader)
@@ -147,7 +144,7 @@ def unpause(session: CliSession, names: tuple[str, ...]) -> None:
 
 
 def _list_own_containers(session: CliSession, names: tuple[str, ...]) -> list[dict[str, Any]]:
-    """Omit the containers of another project in the same stack."""
+    """Omit the containers of the services that the files do not cover."""
     if names:
         return list_project_containers(session, names)
     ids = {service["ID"] for service in find_services_to_stop(session, ())}

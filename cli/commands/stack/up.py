@@ -24,6 +24,7 @@ from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.build.flags import BuildFlags
 from cli.stack.build.prepare import plan_images
+from cli.stack.checkout.command_files import describe_project_files
 from cli.stack.checkout.variables import find_variable_sources
 from cli.stack.checks.finding import Finding
 from cli.stack.commit.commit import CommitOptions
@@ -39,7 +40,6 @@ from cli.stack.commit.plan import format_deploy_plan, format_variable_sources, p
 from cli.stack.commit.plan_masking import mask_plan_values, show_values_option
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.prefetch import prefetch_deploy_state
-from cli.stack.deployed.stack import DeployedStack
 from cli.stack.down.teardown import remove_stack
 from cli.stack.load import load_and_announce_project, open_server_env
 from cli.stack.options import (
@@ -107,7 +107,6 @@ class _Deployed(NamedTuple):
     lines: StatusLines
     started_at: float
     attachment: Attachment
-    spared_services: frozenset[str]
 
 
 @click.command(
@@ -214,7 +213,7 @@ def up(session: CliSession, /, **given: Any) -> None:
         watcher = _create_watch_session(session, project, builds=not options.no_build) if options.watch else None
         started_at = time.time()
         plan = deploy.build_and_commit(fields)
-        deployed = _Deployed(node, project, plan, lines, started_at, attachment, deploy.spared_services)
+        deployed = _Deployed(node, project, plan, lines, started_at, attachment)
         _finish_commit(deployed, options)
 
     if options.import_project:
@@ -235,7 +234,7 @@ def _apply_options(client: DaemonClient, project: ComposeProject, options: UpOpt
     project = project._replace(import_choice=options.import_choice, is_confirmed=options.yes or options.dry_run)
     project = project._replace(keeps_deployed_services=options.no_recreate)
     if options.remove_orphans:
-        project = project._replace(keep_orphans=False, remove_orphans=True)
+        project = project._replace(remove_orphans=True)
     if options.no_deps and options.names:
         project = select_without_dependencies(client, project, options.names)
     if options.pull:
@@ -393,19 +392,7 @@ def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOpti
 
 def _remove_project(client: DaemonClient, deployed: _Deployed) -> None:
     project = deployed.project
-    remove_stack(
-        client,
-        project.name,
-        scope=_removal_scope(project),
-        selected=[*project.compose["services"]],
-        other_services=DeployedStack(DeployTargetNode(client), project).other_services | deployed.spared_services,
-    )
-
-
-def _removal_scope(project: ComposeProject) -> dict[str, str]:
-    """Limit `up --rm` to the services that were deployed from this directory."""
-    services = ",".join(project.compose["services"])
-    return {"directory": project.files.directory, "services": services} if project.keep_orphans else {}
+    remove_stack(client, project.name, files=describe_project_files(project), selected=[*project.compose["services"]])
 
 
 def _create_watch_session(session: CliSession, project: ComposeProject, *, builds: bool) -> FileWatchSession:

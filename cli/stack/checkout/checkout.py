@@ -8,10 +8,10 @@ from functools import cached_property
 from typing import Any
 
 from cli.compose.find import ComposeProject
+from cli.stack.checkout.command_files import CommandFilesBody, describe_project_files
 from cli.stack.checkout.compose_files import ComposeSettings
 from cli.stack.checkout.files import VersionedFiles
 from cli.stack.checkout.git_status import read_checkout_source
-from cli.stack.checkout.repository import find_project_id
 from cli.stack.checkout.value_files import INTERPOLATION, ValueFile, ValueReads
 from common.compose.variables import COMMIT_VARIABLE, DOTENV, StoredVariables
 from common.fs.checkout_identity import CheckoutIdentity
@@ -53,8 +53,8 @@ class Checkout:
         return read_checkout_source(self.project.compose.directory)
 
     @cached_property
-    def project_id(self) -> str:
-        return find_project_id(self.project)
+    def command_files(self) -> CommandFilesBody:
+        return describe_project_files(self.project)
 
     @cached_property
     def chosen_by(self) -> str:

@@ -17,7 +17,7 @@ from common.composefile.project_paths import find_project_paths
 
 def list_paths_named_by_directory(project: ComposeProject) -> list[str]:
     """Return the writable paths, if the directory names the stack that holds their data. Raises ComposeError."""
-    return [*find_project_paths(project.compose).writable] if project.keep_orphans else []
+    return [*find_project_paths(project.compose).writable] if project.is_named_after_directory else []
 
 
 def read_former_directories(directory: str) -> dict[str, str]:

@@ -3,50 +3,36 @@
 from __future__ import annotations
 
 import hashlib
-import os
-import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli.compose.find import ComposeProject
+from common.fs.checkout_identity import CheckoutIdentity
 from common.fs.local_git import find_work_tree, query_git
 from common.text.commits import SHORT_COMMIT_LENGTH
+from common.text.git_addresses import normalize_remote
 
 if TYPE_CHECKING:
     from common.responses.stacks import SourceJson
 
-_URL = re.compile(r"[\w+]+://(?:[^/]*@)?(?P<host>[^/:]+)(?::\d+)?/(?P<path>.*)")
-_SCP_ADDRESS = re.compile(r"(?:[^/]*@)?(?P<host>[^/:]{2,}):(?!//)(?P<path>.*)")
 _ID_LENGTH = 16
 
 
-def find_project_id(project: ComposeProject) -> str:
-    """Return an ID that the same compose files have in all clones of a repository, or "" outside of one."""
-    location = None if project.is_followed else locate_in_repository(project.compose.directory)
-    if location is None:
-        return ""
-    files = [*map(project.files.relative_name, project.compose.paths)]
-    description = ascii((*location, files))
-    return hashlib.sha256(description.encode()).hexdigest()[:_ID_LENGTH]
-
-
-def locate_in_repository(directory: str) -> tuple[str, str] | None:
-    """Return the repository and the directory's path in it, which are the same in all clones."""
+def identify_project(directory: str, file_names: list[str]) -> dict[str, str]:
+    """Return the JSON form of the ProjectIdentity of the compose files with these names."""
+    identity = {"Directory": directory, "Checkout": CheckoutIdentity(directory).id}
     resolved = Path(directory).resolve()
     root = find_work_tree(resolved)
     if root is None:
-        return None
-    remote = query_git(root, "config", "--get", "remote.origin.url") or str(root)
-    return normalize_remote(remote), resolved.relative_to(root).as_posix()
+        return identity
 
-
-def normalize_remote(remote: str) -> str:
-    """Return the same text for a repository's SSH and HTTPS addresses, with any credentials."""
-    if match := _URL.fullmatch(remote) or _SCP_ADDRESS.fullmatch(remote):
-        location = f"{match['host']}/{match['path'].strip('/')}".lower()
-    else:
-        location = os.path.realpath(remote.removeprefix("file://"))
-    return location.removesuffix(".git").rstrip("/")
+    remote = query_git(root, "config", "--get", "remote.origin.url")
+    repository = normalize_remote(remote or str(root))
+    path = resolved.relative_to(root).as_posix()
+    identity["ID"] = hashlib.sha256(ascii((repository, path, file_names)).encode()).hexdigest()[:_ID_LENGTH]
+    if remote:
+        identity |= {"Repository": repository, "Path": path}
+    return identity
 
 
 def has_commit(directory: str, commit: str) -> bool:

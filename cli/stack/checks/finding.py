@@ -14,17 +14,8 @@ class Severity(Enum):
     ADVICE = auto()  # is printed as a warning, and never asks
     QUESTION = auto()  # asks on a terminal, and is otherwise silent
     WARNING = auto()  # asks on a terminal, and warns a script
-    CHOICE = auto()  # asks on a terminal whether to keep the services of its Removal, and warns a script
     STOP = auto()  # asks on a terminal, and stops a script
     ERROR = auto()  # always fails, like an invalid compose file
-
-
-class Removal(NamedTuple):
-    """Names the services that a command would remove, by compose key. A script gets the `warning`, and keeps them if `is_strict`."""
-
-    services: frozenset[str]
-    warning: str
-    is_strict: bool
 
 
 class Finding(NamedTuple):
@@ -36,5 +27,4 @@ class Finding(NamedTuple):
     text: str
     severity: Severity = Severity.WARNING
     in_plan: bool = False
-    removal: Removal | None = None
     remedy: str = ""

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 def check_origin(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
     project = checkout.project
-    services = (project.only or project.compose["services"]) if project.keep_orphans else ()
+    may_be_unrelated = project.is_named_after_directory and not project.remove_orphans
+    services = (project.only or project.compose["services"]) if may_be_unrelated else ()
     findings = find_other_files(stack.summary, project.name, project.files, services, "replaces")
     if not findings or _is_other_clone(checkout, stack.summary):
         return []
@@ -37,7 +38,7 @@ def _is_other_clone(checkout: Checkout, deployed: StackSummaryJson) -> bool:
     if not origin or not is_from_other_directory(deployed, project.files.directory):
         return False
     if deployed_id := deployed.get("ProjectIDs", {}).get(origin.get("Directory", "")):
-        return bool(deployed_id == checkout.project_id)
+        return bool(deployed_id == checkout.command_files["Project"].get("ID"))
 
     # Followed repositories and versions before 0.4.0 record no ID.
     source = deployed.get("Source")

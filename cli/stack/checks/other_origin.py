@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from cli.compose.find import ProjectFiles
 from cli.escape import escape_control_chars
 from cli.stack.checkout.origin import list_own_directories
-from cli.stack.checks.finding import Finding, Severity
+from cli.stack.checks.finding import Finding
 
 if TYPE_CHECKING:
     from common.responses.stacks import StackSummaryJson
@@ -17,12 +17,10 @@ if TYPE_CHECKING:
 def find_other_files(
     deployed: StackSummaryJson, stack: str, files: ProjectFiles, services: Iterable[str], verb: str
 ) -> list[Finding]:
-    """`services` are those that the command "replaces" or "removes" (`verb`). Scripts get a note about them from the manager."""
-    texts = {
-        Severity.QUESTION: _describe_takeover(deployed, stack, files.directory, services, verb),
-        Severity.WARNING: _describe_origin_change(deployed, stack, files),
-    }
-    return [Finding(escape_control_chars(text), severity) for severity, text in texts.items() if text]
+    """`services` are those that the command "replaces" or "removes" (`verb`)."""
+    takeover = _describe_takeover(deployed, stack, files.directory, services, verb)
+    texts = (takeover, _describe_origin_change(deployed, stack, files))
+    return [Finding(escape_control_chars(text)) for text in texts if text]
 
 
 def _describe_origin_change(deployed: StackSummaryJson, stack: str, files: ProjectFiles) -> str:

@@ -18,7 +18,6 @@ from cli.stack.checks.missing_commit import check_missing_commit
 from cli.stack.checks.origin import check_origin
 from cli.stack.checks.outside_paths import check_outside_paths
 from cli.stack.checks.project_files import check_project_files
-from cli.stack.checks.removed_services import check_removed_services
 from cli.stack.checks.renamed_directory import check_renamed_directory
 from cli.stack.checks.split_variables import check_split_variables
 from cli.stack.checks.unfetched import check_unfetched_files
@@ -54,7 +53,6 @@ CHECKS = (
     Check(check_split_variables, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_origin, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_missing_commit, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
-    Check(check_removed_services, DeployMode.UP | DeployMode.FILES),
     Check(check_defaulted_variables, DeployMode.UP | DeployMode.WATCH_START),
     Check(check_database_ports, DeployMode.UP | DeployMode.ONE_OFF),
     Check(check_unfetched_files, DeployMode.UP | DeployMode.ONE_OFF, in_previews=True),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import CliError
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
 from cli.names.actions import request_start
 from cli.stack.checkout.checkout import Checkout
@@ -55,17 +55,6 @@ class DeploymentSender:
         if not resolves_images:  # an empty pin skips the lookup, so a file can be checked before its images are loaded
             body = {**body, "Images": {name: {} for name in body["Project"]["services"]} | body["Images"]}
         return self._send(body, dry_run=True)
-
-    def find_removed_services(self, images: Mapping[str, Image]) -> list[str] | None:
-        """Return their names, or None if the managers reject the project."""
-        try:
-            steps = self.plan(images, resolves_images=False)["Steps"]
-        except CliError as error:
-            is_rejected = error.status < 500 if isinstance(error, ApiError) else error.exit_code == EXIT_INVALID_COMPOSE
-            if not is_rejected:
-                raise
-            return None
-        return [step["Name"] for step in steps if step["Kind"] == "service" and step["Action"] == "remove"]
 
     def find_moved_tags(self, images: Mapping[str, Image]) -> list[str]:
         if self._stack.sent_project is None:

@@ -62,13 +62,11 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
     with_paths = stack.path_plan.project if stack.path_plan else sections
     prepared = {**with_paths, "services": prepare_services(with_paths["services"])}
     templates = mark_untracked_secrets(checkout, build_variable_templates(project.compose))
-    origin = {
-        "Directory": project.files.directory,
-        "ProjectID": checkout.project_id,
+    origin: DeploymentBody = {
+        "Files": checkout.command_files,
         "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_OFFICIAL,
         "DataStoreTags": KEEP_IF_STRICT,
         "Dependencies": [name for name in selected if name not in project.options.services],
-        "KeepOrphans": project.keep_orphans,
         "ImportChoice": project.import_choice,
         "Origin": describe_origin(project),
         "Templates": with_sources(checkout, sections, templates),
@@ -77,12 +75,10 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
         origin["AlwaysEnabled"] = [key for key, each in project.compose["services"].items() if not each.get("profiles")]
     if checked_paths := describe_checked_paths(project, stack):
         origin["CheckedPaths"] = checked_paths
-    if stack.other_services:
-        origin["OtherServices"] = sorted(stack.other_services)
     if project.remove_orphans:
         origin["RemoveOrphans"] = True
     only = [*(stack.sent_project or project).only]
-    inactive = [*project.inactive, *sorted(stack.spared_services)]
+    inactive = [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
 
 
@@ -148,8 +144,9 @@ def send_deployment(
 
 def validate_project(node: DeployTargetNode, project: ComposeProject, images: Mapping[str, tuple[str, str]]) -> Plan:
     """Return the plan, with the facts about base images. Raises CliError if the managers would reject the project."""
-    stack = DeployedStack(node, project)
-    body = {**build_deployment(Checkout(project), stack, images), "DescribesBases": True}
+    checkout = Checkout(project)
+    stack = DeployedStack(node, checkout)
+    body = {**build_deployment(checkout, stack, images), "DescribesBases": True}
     return send_deployment(node, project, body, stack.path_plan, dry_run=True)
 
 

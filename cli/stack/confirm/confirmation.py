@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
-from typing import NoReturn
+from collections.abc import Iterable, Sequence
 
 from cli.api.errors import CliError, SilentExit
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
@@ -11,7 +10,7 @@ from cli.escape import echo, escape_control_chars, escape_controls_keep_newlines
 from cli.show.prompt import ask, ask_yes_or_no, confirm, is_interactive
 from cli.stack.checks.finding import Finding, Severity
 
-_WARNINGS = (Severity.WARNING, Severity.CHOICE, Severity.STOP)
+_WARNINGS = (Severity.WARNING, Severity.STOP)
 _QUESTIONS = (Severity.QUESTION, *_WARNINGS)
 _DECLINED = "Nothing was changed."
 _TAG_RISK = "A new image may convert the service's data, which a rollback does not undo."
@@ -44,37 +43,24 @@ class Confirmation:
     def would_ask(self, findings: Sequence[Finding]) -> bool:
         return self.can_ask and not self._shown.issuperset(_select(findings, *_QUESTIONS))
 
-    def confirm(self, findings: Sequence[Finding], moved_tags: Sequence[str] = ()) -> frozenset[str]:
-        """Return the services to keep, of those that the findings would remove. Pass `moved_tags` only if it `can_ask`.
+    def confirm(self, findings: Sequence[Finding], moved_tags: Sequence[str] = ()) -> None:
+        """Pass `moved_tags` only if it `can_ask`.
 
         Raises SilentExit if the user declines, and CliError if the command has to stop.
         """
         if not self.can_ask:
             self.report(findings)
-            return self.find_strictly_kept(findings)
+            return
         self.raise_if_stopped(findings)
         self.report(_select(findings, Severity.ADVICE))
 
         new = self._take_new(_select(findings, *_QUESTIONS))
         warning = "\n".join(escape_controls_keep_newlines(finding.text) for finding in new)
-        kept = frozenset(key for finding in new if finding.removal for key in finding.removal.services)
         if moved_tags:
-            self.follows_moved_tags = _ask_about_tags(warning, moved_tags, keeps_services=bool(kept))
-        elif kept:
-            is_only_question = all(finding.removal for finding in new)
-            if _ask_about_removal(warning, kept, continues_by_default=is_only_question):
-                kept = frozenset()
+            self.follows_moved_tags = _ask_about_tags(warning, moved_tags)
         elif warning:
             confirm(False, warning, _DECLINED)
         self.has_asked |= bool(warning or moved_tags)
-        return kept
-
-    def find_strictly_kept(self, findings: Iterable[Finding]) -> frozenset[str]:
-        """Return the services that stay without a question."""
-        if self.can_ask:
-            return frozenset()
-        removals = (finding.removal for finding in findings if finding.removal)
-        return frozenset(key for removal in removals if removal.is_strict for key in removal.services)
 
     def raise_if_stopped(self, findings: Sequence[Finding]) -> None:
         if self._stops_script(findings) or _select(findings, Severity.ERROR):
@@ -100,8 +86,7 @@ class Confirmation:
 
 
 def _format_warning(finding: Finding) -> str:
-    text = finding.removal.warning if finding.removal else finding.text
-    return escape_controls_keep_newlines(text)
+    return escape_controls_keep_newlines(finding.text)
 
 
 def _format_without_remedy(finding: Finding) -> str:
@@ -109,35 +94,17 @@ def _format_without_remedy(finding: Finding) -> str:
     return _format_warning(finding).removesuffix(f"\n{remedy}")
 
 
-def _ask_about_removal(warning: str, services: Collection[str], *, continues_by_default: bool) -> bool:
-    """Return whether to remove the services. The same question confirms the rest of the `warning`."""
-    pronoun = "it" if len(services) == 1 else "them"
-    choices = "[Y/r/n]" if continues_by_default else "[y/r/N]"
-    answer = ask(f"WARNING! {warning}\nContinue and keep {pronoun} (y), or remove {pronoun} (r)? {choices}")
-    if continues_by_default and not answer:
-        return False
-    if answer not in ("y", "yes", "r", "remove"):
-        _decline()
-    return answer in ("r", "remove")
-
-
-def _ask_about_tags(warning: str, moved_tags: Sequence[str], *, keeps_services: bool) -> bool:
+def _ask_about_tags(warning: str, moved_tags: Sequence[str]) -> bool:
     """Return whether to use the new images. The same question confirms any `warning`."""
     tags = "\n".join((*map(escape_control_chars, moved_tags), _TAG_RISK))
     if not warning:
         return ask_yes_or_no(f"{tags}\nUse the new image? Otherwise, the deploy continues with the current one.")
 
-    if keeps_services:
-        warning += "\nIf you continue, the services stay. To remove them, pass --remove-orphans."
     answer = ask(f"WARNING! {warning}\n{tags}\nContinue with the new image (y), or keep the current one (k)? [y/k/N]")
     if answer not in ("y", "yes", "k", "keep"):
-        _decline()
+        echo(_DECLINED, err=True)
+        raise SilentExit(1)
     return answer in ("y", "yes")
-
-
-def _decline() -> NoReturn:
-    echo(_DECLINED, err=True)
-    raise SilentExit(1)
 
 
 def report_plan_findings(findings: Sequence[Finding]) -> None:

@@ -3,39 +3,33 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from functools import cached_property, partial
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.api.errors import ApiError
 from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProject
-from cli.names.services import Service, compose_service_name, is_one_off
-from cli.service.health import fetch_stopped_service_ids
+from cli.names.services import Service, compose_service_name
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.command_files import fetch_selection
 from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.deployed.node import DeployTargetNode
-from cli.stack.deployed.service_files import describe_project, describe_service_files, list_recorded_services
-from cli.stack.deployed.unread_files import UnreadDeclarations, find_unread_declarations
 from common.compose.names import STACK_LABEL
-from common.compose.service_names import cluster_service_name, display_service_name
+from common.compose.service_names import display_service_name
 from common.composefile.normalize import LocalNode
-from common.service_selection import ServiceFacts, select_services
 from common.specs.database_ports import DatabasePort, find_database_ports
 
 if TYPE_CHECKING:
     from common.projectfiles.mounts import ProjectPathPlan
     from common.responses.plans import Step
-    from common.responses.stacks import StackDetailJson, StackSummaryJson
+    from common.responses.stacks import SelectionJson, StackDetailJson, StackSummaryJson
 
 
 class Forecast(NamedTuple):
-    """Predicts the later steps of a deploy: those of its plan, and the files that its builds would lack.
-
-    `list_removed` returns the names of the services that it removes, or None if the managers reject it.
-    """
+    """Predicts the later steps of a deploy: those of its plan, and the files that its builds would lack."""
 
     list_steps: Callable[[], list[Step]] = list
     describe_unfetched: Callable[[], list[str]] = list
-    list_removed: Callable[[], list[str] | None] = list
     predict_platforms: Callable[[], Mapping[str, str]] = dict
 
 
@@ -48,21 +42,15 @@ class DeployedStack:
     """Provides a read-only snapshot of the stack that `project` deploys, and of the node that receives it.
 
     Each fact is fetched once, when it is first used, because most deploys need only a few. Raises CliError and ComposeError.
-    The `spared_services` stay although the deploy would remove them.
     """
 
-    def __init__(
-        self,
-        node: DeployTargetNode,
-        project: ComposeProject,
-        forecast: Forecast | None = None,
-        spared_services: frozenset[str] = frozenset(),
-    ) -> None:
-        self.name = project.name
-        self.spared_services = spared_services
+    def __init__(self, node: DeployTargetNode, checkout: Checkout, forecast: Forecast | None = None) -> None:
+        self.name = checkout.project.name
         self._node = node
-        self._project = project
+        self._checkout = checkout
+        self._project = checkout.project
         self._forecast = forecast or Forecast()
+        self._selection: SelectionJson | None = None
 
     @property
     def summary(self) -> StackSummaryJson:
@@ -100,53 +88,24 @@ class DeployedStack:
         services: list[Service] = self._node.client.get("/services", filters={"label": [label]})
         return services
 
-    @cached_property
+    def require_selection(self) -> SelectionJson:
+        """Return how the managers classify the services that the files lack. Raises CliError if some are too old for that."""
+        if self._selection is None:
+            self._selection = fetch_selection(self._node.client, self.name, self._checkout.command_files)
+        return self._selection
+
+    @property
     def other_services(self) -> frozenset[str]:
-        """The keys of another project's services and the `spared_services`, which the deploy leaves alone."""
-        selection = select_services(describe_project(self._project), self._service_files)
-        return selection.other_project | self.spared_services
+        """The keys of the services that the project's files do not cover, and that the deploy therefore leaves alone."""
+        return frozenset(() if self._project.remove_orphans else self.require_selection()["Others"])
 
-    @cached_property
-    def removable_services(self) -> frozenset[str]:
-        """The keys of the services that the project lacks, unless the command says what happens to those."""
-        if self._project.only or self._project.keeps_deployed_services:
-            return frozenset()
-        project = describe_project(self._project)
-        keys = frozenset(service.key for service in self._service_files)
-        return keys - project.enabled - project.inactive - self.spared_services
-
-    @cached_property
-    def removed_services(self) -> frozenset[str]:
-        """Those of the `removable_services` that a dry run removes."""
-        names = self._forecast.list_removed()
-        if names is None:  # the commit reports the error
-            return self.removable_services - self.other_services
-        return frozenset(key for key in self.removable_services if cluster_service_name(self.name, key) in names)
-
-    @cached_property
-    def unread_declarations(self) -> UnreadDeclarations:
-        fetch_stopped = partial(fetch_stopped_service_ids, self._node.client, self.name)
-        return find_unread_declarations(
-            describe_project(self._project), self._service_files, self.services, fetch_stopped
-        )
-
-    @cached_property
-    def _service_files(self) -> list[ServiceFacts]:
-        """It is empty if the project declares every deployed service, or removes all others on request."""
-        project = describe_project(self._project)
-        recorded = list_recorded_services(self.recorded_objects)
-        if self._project.remove_orphans or recorded <= project.enabled | project.inactive:
+    @property
+    def removed_orphans(self) -> list[str]:
+        """The keys of the services that a server removes without a flag, because they were deleted from the project's files."""
+        project = self._project
+        if project.only or project.keeps_deployed_services or project.remove_orphans:
             return []
-
-        lasting = (service for service in self.services if not is_one_off(service))
-        keys = recorded.union(map(compose_service_name, lasting))
-        return describe_service_files(
-            keys,
-            self.recorded_objects,
-            self.summary,
-            self._project.files.directory,
-            is_followed=self._project.is_followed,
-        )
+        return self.require_selection()["Orphans"]
 
     @property
     def published_database_ports(self) -> list[DatabasePort]:
@@ -213,7 +172,7 @@ class DeployedStack:
             return None
         from cli.stack.deployed.path_plan import PathPlanner  # importing it is slow
 
-        return PathPlanner(self._node, project).plan(self.other_services)
+        return PathPlanner(self._node, project).plan(frozenset() if project.only else self.other_services)
 
     def list_path_volumes(self, stack: str) -> Collection[str]:
         """Return the project paths that have a volume in this stack or in another one."""

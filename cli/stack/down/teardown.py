@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import stack_api_path
 from cli.escape import escape_control_chars
-from cli.names.dependencies import find_dependents
 from cli.names.services import Service, compose_service_name
 from cli.names.volumes import find_volume_stack
 from cli.show.prompt import confirm
@@ -20,6 +19,7 @@ from common.compose.service_names import display_service_name, is_pre_start_job
 from common.volume_retention import VolumeScope
 
 if TYPE_CHECKING:
+    from cli.stack.service_selection import ServiceSelector
     from common.responses.plans import Plan, Step
 
 REMOVAL_POLL_INTERVAL = 0.3  # seconds
@@ -33,57 +33,23 @@ def remove_stack(
     name: str,
     *,
     volumes: bool = False,
-    scope: Mapping[str, str] | None = None,
     timeout: int | None = None,
     prompt: bool = False,
     volume_scope: VolumeScope | None = None,
-    project_services: Sequence[str] | None = None,
+    files: Mapping[str, Any] | None = None,
     selected: Sequence[str] | None = None,
-    inactive: Collection[str] | None = None,
-    other_services: Collection[str] = (),
+    remove_orphans: bool = False,
 ) -> None:
-    """Remove a stack and show the progress. Raises ApiError if it does not exist.
+    """Remove what `files`, the JSON form of CommandFiles, cover of a stack, and show the progress. Raises ApiError if it does not exist.
 
-    `scope` comes from `directory_scope`. If `timeout` is given, tasks are killed that many seconds after their stop signal.
-    With `prompt`, the user has to confirm the deletion of the volumes. A development node keeps what is not in `project_services`.
-    The `other_services` stay, and those that are not `selected` can return to their anonymous volumes. If `inactive` is given, no
-    other service that was removed earlier can.
+    If `timeout` is given, tasks are killed that many seconds after their stop signal. With `prompt`, the user has to confirm the
+    deletion of the volumes. The services that are not `selected` can return to their anonymous volumes.
     """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-    body = {"Volumes": volumes, "Timeout": timeout, **_describe_project(scope, project_services, other_services)}
-    if selected is not None:
-        body["SelectedServices"] = [*selected]
-    if inactive is not None:
-        body["InactiveServices"] = sorted(inactive)
-    if volume_scope is not None and (project_services is not None or not listed):
-        body["DeclaredVolumes"] = volume_scope.volumes
+    body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
+    if files is not None:
+        body |= {"Files": files, "SelectedServices": selected, "RemoveOrphans": remove_orphans}
     _remove_within_scope(client, name, body, listed, volume_scope, prompt=prompt)
-
-
-def list_removed_services(
-    client: DaemonClient,
-    name: str,
-    scope: Mapping[str, str],
-    project_services: Sequence[str] | None,
-    other_services: Collection[str],
-) -> list[str]:
-    """Return the full names of the services that `remove_stack` would remove with these arguments."""
-    plan = _plan_removal(client, name, _describe_project(scope, project_services, other_services))
-    return _list_step_names(plan, "service")
-
-
-def _describe_project(
-    scope: Mapping[str, str] | None, project_services: Sequence[str] | None, other_services: Collection[str]
-) -> dict[str, Any]:
-    """Return the fields of the request that decide which services stay."""
-    body: dict[str, Any] = {}
-    if other_services:
-        body["OtherServices"] = sorted(other_services)
-    if project_services is not None:
-        body["ProjectServices"] = [*project_services]
-    if scope:
-        body |= {"Directory": scope["directory"], "Declared": scope["services"].split(",")}
-    return body
 
 
 def remove_services(
@@ -155,13 +121,12 @@ def remove_with_dependents(
     volume_scope: VolumeScope | None,
     timeout: int | None,
     prompt: bool,
-    enabled: Sequence[str] | None,
-    kept: Collection[str],
+    selector: ServiceSelector,
 ) -> None:
-    """Remove services, their `pre_start` jobs and, first, their dependents that are not `kept`. Dependents keep their volumes."""
+    """Remove services, their `pre_start` jobs and, first, their dependents. Dependents keep their volumes."""
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
     services = _with_pre_start_jobs(services, listed)
-    dependents = [each for each in find_dependents(services, listed) if compose_service_name(each) not in kept]
+    enabled = selector.list_selected_keys()
     remove_services(
         client,
         stack,
@@ -169,7 +134,7 @@ def remove_with_dependents(
         volumes=volumes,
         anonymous_volumes=volumes,
         volume_scope=volume_scope,
-        dependents=dependents,
+        dependents=selector.select_dependents(services),
         selected=None if enabled is None else sorted({*enabled, *map(compose_service_name, services)}),
         timeout=timeout,
         prompt=prompt,

@@ -44,12 +44,6 @@ def read_volume_scope(
     )
 
 
-def with_other_project(scope: VolumeScope | None, stack: str, keys: Iterable[str]) -> VolumeScope | None:
-    if scope is None:
-        return None
-    return scope._replace(other_services=sorted(cluster_service_name(stack, key) for key in keys))
-
-
 def _find_defined_keys(project: ComposeProject, names: Sequence[str]) -> set[str]:
     """Return the keys of the named services, except for orphans."""
     keys = (*project.compose["services"], *project.inactive)

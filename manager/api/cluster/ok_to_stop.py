@@ -33,7 +33,7 @@ from manager.state.stack_policy import (
     content_affects_cluster_status,
     owner_policy,
 )
-from manager.state.tasks.slots import is_job, runs_at_most_once, should_task_run
+from manager.state.tasks.slots import has_job_mode, runs_at_most_once, should_task_run
 from manager.state.volumes.volumes import (
     data_volume_names,
     describe_nodes,
@@ -148,7 +148,7 @@ def check_services(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFindi
     loads = NodeLoadCache().node_loads(view) if running else []
     for id, task in running.items():
         service = view.get(Service, id)
-        if service and (is_job(service) or not _runs_elsewhere(view, service, node)):
+        if service and (has_job_mode(service) or not _runs_elsewhere(view, service, node)):
             yield _service_finding(view, service, task, node, [load for load in loads if load.node.id != node.id])
 
 
@@ -186,24 +186,26 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
     pipeline = NodeFilterPipeline(filters, filterfalse(is_schedulable, loads))
     text = (
         f"service {name} runs only on this node"
-        if not is_job(service)
+        if not has_job_mode(service)
         else f"job {name} is running on this node and would {'fail' if runs_at_most_once(service) else 'restart'}"
     )
     has_volumes = bool(pinned_volume_names(view, service, task, service.spec.task_template))
     pin = find_task_affinity(view, service, task.slot, service.spec.task_template, follows_volumes=has_volumes).required
-    if pin and not is_job(service) and not list_group_owner_names(service.spec):  # its owner reports the group's pin
+    if (
+        pin and not has_job_mode(service) and not list_group_owner_names(service.spec)
+    ):  # its owner reports the group's pin
         text += f", and would wait for it, because {pin.reason}"
         hint = f"{off_peak}. A drain moves anonymous volumes, but not host paths or ports"
-    elif not is_job(service) and (platform := find_other_platform(view, service, node)):
+    elif not has_job_mode(service) and (platform := find_other_platform(view, service, node)):
         text += f", and no other node that accepts it has its platform {format_platform(node.description.platform)}"
         hint = f"{off_peak}, or {suggest_platform_change(platform)}"
     elif volumes := sorted(_single_copy_volumes(view, service, task, node)):
         text += f", and its data exists only here: volume {', '.join(volumes)}"
         hint = f"{off_peak}, or run `shoal volume move {volumes[0]} NODE` first"
-    elif not is_job(service) and (reason := explain_stranded_slot(view, service, task.slot)):
+    elif not has_job_mode(service) and (reason := explain_stranded_slot(view, service, task.slot)):
         text += f", and would wait for it, because {reason}"
         hint = off_peak
-    elif is_job(service):
+    elif has_job_mode(service):
         hint = f"wait for the job to complete: `shoal service ps {name}`"
     elif any(pipeline.fits(load) for load in loads if is_schedulable(load)):
         hint = _suggest_drain(view, node, "move it with")

@@ -13,7 +13,7 @@ from common.responses.services import JobRunJson
 from manager.api.base import Endpoints
 from manager.state.lookup import require_object
 from manager.state.tasks.runs import run_blocked_reason
-from manager.state.tasks.slots import is_job
+from manager.state.tasks.slots import has_job_mode
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_job_run
 
@@ -45,7 +45,7 @@ class JobRunsApi(Endpoints):
 
 def _check_runnable(service: Service) -> None:
     name, subject = service.spec.name, ("service", service.spec.name)
-    if not is_job(service):
+    if not has_job_mode(service):
         raise InvalidArgument(f"service {name} is not a job: only jobs can be run", subject)
     if service.stopped:
         raise Conflict(f"service {name} is stopped: start it first", subject)

@@ -36,7 +36,7 @@ from manager.state.lookup import require_object
 from manager.state.services.health import ServiceHealth, assess_health, describe_service_wait
 from manager.state.services.port_conflicts import describe_port_conflict, find_port_conflicts
 from manager.state.tasks.silent_tasks import is_unreachable
-from manager.state.tasks.slots import desired_replicas, is_job, service_mode_name
+from manager.state.tasks.slots import desired_replicas, has_job_mode, service_mode_name
 from manager.state.vault import Vault
 from manager.state.volumes.docker_volumes import list_uncopied_volumes
 from manager.store.base import Change, PutObject, StoreView
@@ -224,5 +224,5 @@ def _task_counts(view: StoreView, service: Service, health: ServiceHealth) -> di
     return {
         "RunningTasks": sum(task.status.state is TaskState.RUNNING for task in tasks if not is_unreachable(view, task)),
         "DesiredTasks": health.desired - health.done if replicas is None else replicas,
-        "CompletedTasks": health.done if is_job(service) else 0,
+        "CompletedTasks": health.done if has_job_mode(service) else 0,
     }

@@ -16,7 +16,7 @@ from common.one_off import ONE_OFF_LABEL
 from common.responses.services import ServicesStartedJson
 from manager.api.base import Endpoints
 from manager.stacks.revisions import find_stack
-from manager.stacks.services.projects import read_projects
+from manager.stacks.selection.projects import read_projects
 from manager.stacks.services.rerun import start_service
 from manager.state.lookup import require_object, stack_name_of
 from manager.state.progress_lookup import is_skipped_migration

@@ -8,6 +8,7 @@ from enum import Enum, Flag, auto
 
 from common.errors import InvalidArgument
 from common.model import Deployment
+from manager.stacks.checkouts.project_directories import check_origin_length
 from manager.stacks.compose_import.planning import check_nothing_left_behind
 from manager.stacks.deploys.deployed_variables import check_client_read_env_files
 from manager.stacks.deploys.stale_deploy import check_deploy_is_current
@@ -58,6 +59,10 @@ def _check_name(view: StoreView, request: DeployRequest) -> None:
     check_stack_name_unreserved(view, request.name)
 
 
+def _check_origin(view: StoreView, request: DeployRequest) -> None:
+    check_origin_length(request.deployment)
+
+
 def _check_not_preview(view: StoreView, request: DeployRequest) -> None:
     if find_group_of_stack(view, request.name):
         raise InvalidArgument(f"preview {request.name} cannot import a Docker Compose project: omit --import")
@@ -97,6 +102,7 @@ _STACK_DEPLOYS = DeployMode.DEPLOY | _IMPORTS
 _CHECKS: Mapping[Callable[[StoreView, DeployRequest], None], Mapping[Stage, DeployMode]] = {
     _check_has_services: {Stage.RECEIVED: _STACK_DEPLOYS},
     _check_name: {Stage.RECEIVED: _STACK_DEPLOYS},
+    _check_origin: {Stage.RECEIVED: _STACK_DEPLOYS},
     _check_not_preview: {Stage.RECEIVED: _IMPORTS},
     _check_revision: {Stage.RECEIVED: DeployMode.DEPLOY | DeployMode.IMPORT},
     _check_is_current: {Stage.TRANSACTION: DeployMode.DEPLOY | DeployMode.IMPORT},

@@ -7,7 +7,6 @@ from functools import partial
 from typing import Any
 
 from aiohttp import web
-from msgspec.structs import asdict
 
 from common.api import http
 from common.auth import caller
@@ -15,17 +14,11 @@ from common.compose.service_names import cluster_service_name, compose_service_k
 from common.errors import InvalidArgument
 from common.ids import random_object_id
 from common.model import Service
-from common.model.base import EngineSpec
-from common.service_selection import describe_other_project, describe_unselected
-from common.volume_retention import VolumeScope
+from common.service_selection import describe_unselected
 from manager.api.base import Endpoints
 from manager.stacks.checkouts.former_sources import record_service_removal, record_stack_removal
-from manager.stacks.checkouts.project_directories import (
-    describe_foreign_services,
-    describe_removed_foreign_services,
-    find_foreign_services,
-)
 from manager.stacks.plans.plan import DeployPlanStep
+from manager.stacks.removal.request import StackRemovalRequest
 from manager.stacks.removal.service_removal import plan_service_removal
 from manager.stacks.removal.teardown import (
     RemoveServices,
@@ -34,8 +27,7 @@ from manager.stacks.removal.teardown import (
     remove_in_order,
 )
 from manager.stacks.removal.unselected_services import with_unselected_services
-from manager.stacks.services.orphans import describe_kept_orphans, find_kept_orphans
-from manager.stacks.services.other_project import find_other_services
+from manager.stacks.selection.kept_services import find_kept_services, with_selection
 from manager.stacks.services.renames import stack_services_by_id
 from manager.stacks.volumes.kept_volumes import (
     describe_kept_anonymous_volumes,
@@ -50,49 +42,6 @@ from manager.validation import confinement
 PATH = "/shoal/v1/cluster/stacks/{name}"
 
 PlannedRemoval = tuple[Sequence[Change], dict[str, Any]]  # the changes and the response
-
-
-class VolumeScopeRequest(EngineSpec, frozen=True, kw_only=True):
-    """Holds the JSON form of a VolumeScope."""
-
-    services: list[str] = []
-    inactive_services: list[str] = []
-    volumes: list[str] = []
-    removes_orphans: bool = False
-    other_services: list[str] = []
-
-
-class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
-    """Requests the removal of a stack, or only of `services` and their `dependents`, which are given by full name.
-
-    - `volumes`, `anonymous_volumes`: also remove these from the nodes, except for those of `dependents`. For a whole stack,
-      `volumes` stands for both.
-    - `directory`: keep the services that were deployed from another directory, except for the compose keys in `declared`.
-    - `declared_volumes`: the full names of the compose file's own volumes, which count if their services are already removed.
-    - `project_services`: the compose file's service keys. Other services stay if their runtime policy keeps orphans.
-    - `volume_scope`: limits the removal of volumes to what Compose deletes for the client's files.
-    - `other_services`: the compose keys of another project's services, which stay.
-    - `selected_services`: the compose keys that the command selects. Others get their anonymous volumes back if they return.
-    - `inactive_services`: set by --remove-orphans, which also selects the services removed earlier, except for these compose keys.
-    """
-
-    services: list[str] | None = None
-    dependents: list[str] = []
-    volumes: bool = False
-    anonymous_volumes: bool = False
-    directory: str = ""
-    declared: list[str] = []
-    declared_volumes: list[str] = []
-    project_services: list[str] | None = None
-    volume_scope: VolumeScopeRequest | None = None
-    other_services: list[str] = []
-    selected_services: list[str] | None = None
-    inactive_services: list[str] | None = None
-    timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
-
-    @property
-    def scope(self) -> VolumeScope | None:
-        return VolumeScope(**asdict(self.volume_scope)) if self.volume_scope else None
 
 
 class StackRemovalApi(Endpoints):
@@ -120,7 +69,8 @@ class StackRemovalApi(Endpoints):
         """Respond with the plan of `take_down`, and change nothing."""
         stack = _require_stack_access(request)
         body = await http.read_json(request, StackRemovalRequest)
-        _, plan = _plan_removal(self._context.store.view(), stack, body, remove_in_order)
+        view = self._context.store.view()
+        _, plan = _plan_removal(view, stack, with_selection(view, stack, body, self._context.vault), remove_in_order)
         return http.json_response(plan)
 
     async def remove_stack(self, request: web.Request) -> web.Response:
@@ -148,6 +98,7 @@ class StackRemovalApi(Endpoints):
         return http.json_response(plan)
 
     def _plan(self, view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
+        body = with_selection(view, stack, body, self._context.vault)
         changes, response = _plan_removal(view, stack, body, remove)
         removed = _step_names(response["Steps"], "service")
         if body.services is None:
@@ -208,13 +159,8 @@ def _plan_services(view: StoreView, stack: str, body: StackRemovalRequest, remov
 
 
 def _plan_whole_stack(view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
-    foreign = find_foreign_services(view, stack, body.directory, body.declared) if body.directory else {}
-    orphans = []
-    if body.project_services is not None:
-        orphans = find_kept_orphans(view, stack, [*body.project_services, *foreign])
-    others = find_other_services(view, stack, set(body.other_services)).keys() - {*foreign, *orphans}
-    kept = [*foreign, *orphans, *others]
-
+    staying = find_kept_services(view, stack, body)
+    kept = staying.keys
     changes, steps = plan_stack_removal(
         view,
         stack,
@@ -226,24 +172,17 @@ def _plan_whole_stack(view: StoreView, stack: str, body: StackRemovalRequest, re
         remove=remove,
     )
     kept_names = {cluster_service_name(stack, key) for key in kept}
-    if orphans and body.volumes and body.scope is None:
+    if staying.orphans and body.volumes and body.scope is None:
         removed = (service for service in view.find(Service, "stack", stack) if service.spec.name not in kept_names)
         changes += request_anonymous_volume_removal(view, stack, removed, None, random_object_id)
 
-    notes = [describe_foreign_services(stack, foreign)] if foreign else []
-    if orphans:
-        notes.append(describe_kept_orphans(orphans))
-    if others:
-        notes.append(describe_other_project(others))
-    notes += _describe_unselected_services(view, stack, body, kept)
-    if body.directory:
-        notes += describe_removed_foreign_services(view, stack, body.directory, kept)
+    notes = [*staying.describe(), *_describe_unselected_services(view, stack, body, kept)]
     if body.volumes:
         notes += describe_kept_stack_volumes(view, stack, _step_names(steps, "volume"), kept_names, body.scope)
     return changes, {"Steps": steps, "Notes": notes}
 
 
-def _describe_unselected_services(view: StoreView, stack: str, body: StackRemovalRequest, kept: list[str]) -> list[str]:
+def _describe_unselected_services(view: StoreView, stack: str, body: StackRemovalRequest, kept: set[str]) -> list[str]:
     if body.selected_services is None:
         return []
     specs = (service.spec for service in stack_services_by_id(view, stack).values())

@@ -82,10 +82,10 @@ from manager.stacks.revisions import (
     with_kept_contents,
 )
 from manager.stacks.rollbacks.rollback_variables import RollbackVariables
+from manager.stacks.selection.sources import derive_command_files
 from manager.stacks.services.base_images import describe_service_bases
 from manager.stacks.services.moved_tags import UnconfirmedTags
 from manager.stacks.services.one_off import OneOffOptions
-from manager.stacks.services.orphans import keep_orphaned_services
 from manager.stacks.services.rerun import list_exited_services
 from manager.stacks.services.services import VolumeMismatch
 from manager.stacks.strict import is_stack_strict
@@ -193,6 +193,7 @@ class StacksApi(Endpoints):
         name = check_stack_name(request.match_info["name"])
         confinement.check_stack_access(name, caller.current_caller())
         body = await http.read_json(request, Deployment)
+        body = replace(body, files=body.files or derive_command_files(body))
         mode = _read_deploy_mode(request, body)
         checked = DeployRequest(name, replace(body, author=revision_author(body.author)), mode, self._context.vault)
         prepared = await self._check_and_translate(checked)
@@ -211,8 +212,7 @@ class StacksApi(Endpoints):
                 return plan_import(
                     view, prepared._replace(deployment=deployment), self._context.vault, is_dry_run=is_plan
                 )
-            complete = keep_orphaned_services(view, prepared._replace(deployment=deployment))
-            complete = keep_unedited_files(view, complete, self._context.vault)
+            complete = keep_unedited_files(view, prepared._replace(deployment=deployment), self._context.vault)
             planned = plan_deploy(view, complete, self._context.vault)
             planned = with_following_note(view, planned, "deploy", "push the same files")
             if deployment.origin is None:

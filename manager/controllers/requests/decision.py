@@ -12,7 +12,7 @@ from common.protocol.wire import RequestCounts
 from common.text.commits import format_commit
 from common.web.failing_requests import are_requests_failing
 from manager.state.lookup import stack_name_of
-from manager.state.tasks.slots import is_job
+from manager.state.tasks.slots import has_job_mode
 from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import StoreView
 
@@ -56,7 +56,7 @@ def _may_be_fixed(view: StoreView, service: Service, last_failure_age: float) ->
     if last_failure_age < _QUIET_TIME:
         return False
     last_failure_at = view.now - timedelta(seconds=last_failure_age)
-    servers = (member for member in _stack_services(view, service) if not is_job(member))
+    servers = (member for member in _stack_services(view, service) if not has_job_mode(member))
     newest = (task for member in servers for task in islice(tasks_in_phase(view, member, "running"), 1))
     return any(task.status.timestamp + _HANDOVER_TIME > last_failure_at for task in newest)
 

@@ -32,7 +32,13 @@ from manager.state.services.dependencies import (
 from manager.state.services.policy import service_policy
 from manager.state.services.rerun_facts import is_rerun_prevented
 from manager.state.tasks.sidecars import list_other_members, list_sharers
-from manager.state.tasks.slots import NOT_UNBLOCKED, awaits_dependencies, current_generation, is_job, timedelta_from_ns
+from manager.state.tasks.slots import (
+    NOT_UNBLOCKED,
+    awaits_dependencies,
+    current_generation,
+    has_job_mode,
+    timedelta_from_ns,
+)
 from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.admission import admit_forced_restart
@@ -107,7 +113,7 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
         )
         if changed and is_rerun_prevented(view, service):
             yield PutObject(replace(service, dependency_generations=service.dependency_generations | generations))
-        elif changed and not is_job(service) and (status is None or status.completed_at is not None):
+        elif changed and not has_job_mode(service) and (status is None or status.completed_at is not None):
             yield PutObject(admit_forced_restart(view, service))
         elif generations.keys() - service.dependency_generations.keys():
             yield PutObject(replace(service, dependency_generations=service.dependency_generations | generations))

@@ -15,7 +15,7 @@ from manager.state.tasks.slots import (
     accepts_tasks,
     desired_replicas,
     group_by_slot,
-    is_job,
+    has_job_mode,
     is_task_stopped,
     new_task,
     remove_task,
@@ -37,21 +37,21 @@ class JobLoop(TaskCreatingLoop):
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
-        if isinstance(subject, Service) and is_job(subject):
+        if isinstance(subject, Service) and has_job_mode(subject):
             return (subject.id,)
         if isinstance(subject, Task) and subject.job_iteration is not None and task_lifecycle_changed(change):
             return (subject.service_id,)
         return ("nodes",) if isinstance(subject, Node) else ()
 
     def start(self, view: StoreView) -> Iterable[str]:
-        return [service.id for service in view.all(Service) if is_job(service)]
+        return [service.id for service in view.all(Service) if has_job_mode(service)]
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         if key == "nodes":
             jobs = [service for service in view.all(Service) if service_mode_name(service) == "global-job"]
             return [change for service in jobs for change in self._reconcile_job(view, service)]
         service = view.get(Service, key)
-        return [*self._reconcile_job(view, service)] if service is not None and is_job(service) else []
+        return [*self._reconcile_job(view, service)] if service is not None and has_job_mode(service) else []
 
     def _reconcile_job(self, view: StoreView, service: Service) -> Iterator[Change]:
         if service.pending_delete:

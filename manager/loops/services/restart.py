@@ -54,8 +54,8 @@ from manager.state.tasks.slots import (
     awaits_dependencies,
     can_keep_tasks,
     choose_task_version,
+    has_job_mode,
     is_handing_over,
-    is_job,
     is_slot_finished,
     is_task_stopped,
     may_restart,
@@ -196,7 +196,7 @@ class TaskRestartLoop(TaskCreatingLoop):
         self, view: StoreView, service: Service, tasks: list[Task], task: Task
     ) -> Iterator[Change | Requeue]:
         """Start the task when it is due. Replace it if its version was superseded, or if it has a temporary address."""
-        version = task.spec_version if is_job(service) else choose_task_version(service, tasks, task)
+        version = task.spec_version if has_job_mode(service) else choose_task_version(service, tasks, task)
         if version == task.spec_version and not has_temporary_address(service, task):
             yield from _start_when_due(view, service, tasks, task, is_new_leader=self._is_new_leader())
             return
@@ -223,7 +223,7 @@ class TaskRestartLoop(TaskCreatingLoop):
         node_id = "" if task.slot else task.node_id
         version = version or choose_task_version(service, view.find(Task, "slot", slot_key(task)), task)
         run = _active_run(service, task)
-        if is_job(service) and run is None:
+        if has_job_mode(service) and run is None:
             return None
         successor = new_task(
             service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
@@ -280,7 +280,7 @@ def _is_being_drained(view: StoreView, task: Task) -> bool:
 
 def _stays_stopped_after_boot(service: Service, task: Task) -> bool:
     """Return whether the task has ended with its host, and its restart policy does not cover that exit. Docker decides likewise."""
-    if is_job(service) or not runtime_policy(service.spec.labels).follows_restart_policy_at_boot:
+    if has_job_mode(service) or not runtime_policy(service.spec.labels).follows_restart_policy_at_boot:
         return False
     if task.status.reason not in BOOT_REASONS:
         return False
@@ -294,7 +294,7 @@ def _stays_stopped_after_boot(service: Service, task: Task) -> bool:
 
 def _has_user_stopped_service(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether a user has stopped the task's container, and no other slot of the service has one left."""
-    if is_job(service) or task.status.reason != Reason.STOPPED_BY_USER:
+    if has_job_mode(service) or task.status.reason != Reason.STOPPED_BY_USER:
         return False
     others = (other for other in view.find(Task, "service", service.id) if other.id != task.id)
     return not any(should_task_run(other) and other.status.reason != Reason.STOPPED_BY_USER for other in others)
@@ -307,7 +307,7 @@ def _was_rejected_after_move(view: StoreView, service: Service, task: Task) -> b
     """
     if task.status.state is not TaskState.REJECTED or restart_policy(service).condition != "none":
         return False
-    if is_job(service) or not runtime_policy(service.spec.labels).guards_updates:
+    if has_job_mode(service) or not runtime_policy(service.spec.labels).guards_updates:
         return False
     if task.consecutive_restarts and not is_update_in_progress(service) and not is_update_paused(service):
         return True  # the retries have pushed the moved task out of the history
@@ -332,7 +332,7 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
     If the replacement fails or fits on no node, the task is evicted anyway, so that the drain completes. A new version
     that has yet to prove itself is no such replacement: the updater decides when it takes over.
     """
-    if not task.slot or is_job(service) or service.spec.one_by_one or is_unreachable(view, task):
+    if not task.slot or has_job_mode(service) or service.spec.one_by_one or is_unreachable(view, task):
         return False
     if not is_running_healthy(task) or not starts_replacement_first(view, service, task):
         return False
@@ -399,7 +399,7 @@ def _needs_replacement(view: StoreView, service: Service, task: Task) -> bool:
     if task.status.state is TaskState.SHUTDOWN and _awaits_registration(view.get(Node, task.node_id)):
         return False
     if task.status.state.terminal:
-        return not (is_job(service) and task.status.state == TaskState.COMPLETE)
+        return not (has_job_mode(service) and task.status.state == TaskState.COMPLETE)
     if not task.node_id:
         return False
     node = view.get(Node, task.node_id)
@@ -463,7 +463,7 @@ def _start_when_due(
     elif find_booting_dependency(view, service, task, is_new_leader=is_new_leader):
         yield Requeue(f"slot:{slot_key(task)}", view.now + BOOT_POLL_INTERVAL)
     else:
-        yield PutObject(replace(task, desired_state=TaskState.COMPLETE if is_job(service) else TaskState.RUNNING))
+        yield PutObject(replace(task, desired_state=TaskState.COMPLETE if has_job_mode(service) else TaskState.RUNNING))
 
 
 def _tasks_awaiting_eviction(view: StoreView, service_id: str) -> Iterator[Task]:

@@ -22,9 +22,10 @@ from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue
 from manager.loops.tasks.silence_decision import RUN_WAIT, find_wait_start
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD
-from manager.state.services.stateless import is_stateless, runs_to_completion
+from manager.state.services.kinds import runs_to_completion
+from manager.state.services.stateless import is_stateless
 from manager.state.tasks.runs import has_task_started
-from manager.state.tasks.slots import is_job, is_slot_finished, remove_task, should_task_run, shut_down_task
+from manager.state.tasks.slots import has_job_mode, is_slot_finished, remove_task, should_task_run, shut_down_task
 from manager.store.base import Change, PutObject, StoreView
 from manager.store.indices import slot_key
 
@@ -71,7 +72,7 @@ def withdraw_successors(view: StoreView, original: Task) -> Iterator[Change]:
 
 def has_completed_job(service: Service, original: Task) -> bool:
     """Return whether the original has done its work while its node was silent, so that a successor would repeat it."""
-    return is_job(service) and original.status.state is TaskState.COMPLETE
+    return has_job_mode(service) and original.status.state is TaskState.COMPLETE
 
 
 def _list_successors(view: StoreView, original: Task) -> list[Task]:

@@ -19,7 +19,7 @@ from common.model import Service, Task, TaskState
 from manager.state.services.dependencies import is_replacing_tasks, resolve_dependency
 from manager.state.services.health import STABLE_UPTIME
 from manager.state.services.policy import service_policy
-from manager.state.tasks.slots import is_job, restart_delay, task_uptime, uses_compose_restart_delay
+from manager.state.tasks.slots import has_job_mode, restart_delay, task_uptime, uses_compose_restart_delay
 from manager.state.tasks.task_counts import keeps_failing, tasks_in_phase
 from manager.store.base import StoreView
 
@@ -85,7 +85,7 @@ def _other_stack_services(view: StoreView, service: Service) -> list[Service]:
 
 def _may_be_database(service: Service) -> bool:
     container = service.spec.task_template.container_spec
-    if container is None or is_job(service):
+    if container is None or has_job_mode(service):
         return False
     return any(mount.type in ("volume", "bind") and not mount.read_only for mount in container.mounts)
 

@@ -29,7 +29,7 @@ from manager.state.tasks.sidecars import (
     list_sharers,
     with_template,
 )
-from manager.state.tasks.slots import is_job, shut_down_task
+from manager.state.tasks.slots import has_job_mode, shut_down_task
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.sidecar_volumes import locate_member_volumes
 from manager.store.base import Change, ObjectChange, StoreView
@@ -83,7 +83,7 @@ class SidecarGroupLoop:
         template = task_spec(view, task)
         if node is None or template is None or service.pending_delete or service.stopped:
             return False
-        if is_job(service) and (has_task_started(task) or node.status.is_silent):
+        if has_job_mode(service) and (has_task_started(task) or node.status.is_silent):
             return False  # its node interrupts it when the owner stops
 
         if names := list_group_owner_names(with_template(service, template).spec):

@@ -37,8 +37,8 @@ from manager.state.services.update_order import overlapping_version, starts_repl
 from manager.state.tasks.sidecars import is_in_sidecar_group, list_other_members
 from manager.state.tasks.slots import (
     desired_replicas,
+    has_job_mode,
     is_handing_over,
-    is_job,
     must_not_restart_elsewhere,
     restart_policy,
     service_mode_name,
@@ -207,7 +207,7 @@ def _is_worth_keeping(view: StoreView, service: Service, task: Task, node: Node)
         return False
     if node.status.shutdown:
         return False  # the node has announced that it stops its tasks
-    if not is_job(service) and overlapping_version(service, task) != task.spec_version:
+    if not has_job_mode(service) and overlapping_version(service, task) != task.spec_version:
         return False
 
     others = (other for other in view.find(Task, "slot", slot_key(task)) if other.id != task.id)

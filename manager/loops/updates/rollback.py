@@ -27,7 +27,7 @@ from manager.scheduling.nested_volumes import has_started_with_volume, with_nest
 from manager.state.grants import create_deploy_caller
 from manager.state.overlay_view import UncommittedChangesView
 from manager.state.progress_lookup import find_service_stack, is_marked_stable, progress_in_revision
-from manager.state.services.dependencies import is_awaited_to_complete
+from manager.state.services.kinds import runs_to_completion
 from manager.state.services.policy import is_exposed, serves_requests
 from manager.state.services.rerun_facts import is_rerun_prevented
 from manager.state.services.stable_version import (
@@ -40,7 +40,7 @@ from manager.state.services.stable_version import (
 from manager.state.services.stop_order import with_stop_of
 from manager.state.stacks.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.stacks.progress import with_progress, with_rollback
-from manager.state.tasks.slots import awaits_dependencies, is_job, should_task_run
+from manager.state.tasks.slots import awaits_dependencies, has_job_mode, should_task_run
 from manager.state.tasks.specs import is_trying_rotated_values
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_released_claims, admit_rollback
@@ -165,7 +165,7 @@ class _RollbackPlanner:
 
         status = UpdateStatus(state="rollback_started", started_at=self._view.now)
         status = status.with_message(cause.message, cause.reason, cause.task_id)
-        return _Restoration(replace(restored, update_status=None if is_job(service) else status), keeps_values)
+        return _Restoration(replace(restored, update_status=None if has_job_mode(service) else status), keeps_values)
 
     def _nest_volumes(self, view: StoreView, service: Service, restored: Service, identity: Caller) -> Service:
         """Mount the volumes that have left that of `.` since the restored version.
@@ -235,7 +235,7 @@ class _RollbackPlanner:
         owners = {name for target in targets for name in list_group_owner_names(target)}
         unfit = (member for member in group if member.spec.name in owners and not can_own_namespaces(member.spec))
         reconfigured = [each for each in unfit if each not in updated and was_reconfigured_in_place(stack, each)]
-        return [member for member in (*updated, *reconfigured) if _is_server(self._view, member)]
+        return [member for member in (*updated, *reconfigured) if _is_serving(self._view, member)]
 
     def _restore_member(self, member: Service, group: list[Service], cause: UpdateFailure) -> None:
         """Restore one member, with the ports and routes that the others have taken over. Changes nothing if it raises."""
@@ -285,7 +285,7 @@ class _RollbackPlanner:
     def _find_affected_services(self, stack: Stack, volume: str, image: str) -> list[Service]:
         """Return the volume's other servers that were deployed with other files than `image`."""
         others = (each for each in find_sharing_services(self._view, stack, volume) if each.id not in self._restored)
-        return [each for each in others if _mounted_image(each.spec, volume) != image and _is_server(self._view, each)]
+        return [each for each in others if _mounted_image(each.spec, volume) != image and _is_serving(self._view, each)]
 
     def _plan_return(self, other: Service, volume: str, image: str) -> _Restoration | None:
         """Return the rollback of a service that shares the volume, or None if it cannot return to `image`."""
@@ -397,7 +397,7 @@ def _mounted_image(spec: ServiceSpec | None, volume: str) -> str | None:
 
 def _is_used_by_server(view: StoreView, volume: str) -> bool:
     """Return whether a server has started with the volume, or is about to and has no version to fall back to."""
-    servers = (user for user in view.find(Service, "volume", volume) if _is_server(view, user))
+    servers = (user for user in view.find(Service, "volume", volume) if _is_serving(view, user))
     for server in servers:
         if not is_unproven(server) and not awaits_dependencies(server):
             return True
@@ -406,9 +406,9 @@ def _is_used_by_server(view: StoreView, volume: str) -> bool:
     return False
 
 
-def _is_server(view: StoreView, service: Service) -> bool:
+def _is_serving(view: StoreView, service: Service) -> bool:
     """Return whether the service runs or was stopped while it ran. A job is left alone, because it would run again."""
-    if is_job(service) or is_awaited_to_complete(view, service):
+    if runs_to_completion(view, service):
         return False
     if not service.stopped and is_rerun_prevented(view, service):
         return False

@@ -14,7 +14,7 @@ from common.model.task import MAX_HOLD_TIME
 from manager.loops.base import Requeue, TaskEvent, classify_task_change
 from manager.state.services.dependencies import is_awaited_to_complete, is_rollout_settled
 from manager.state.services.holds import is_in_update_gap, reported_ports
-from manager.state.tasks.slots import is_job
+from manager.state.tasks.slots import has_job_mode
 from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -60,7 +60,7 @@ def _find_listening_ports(view: StoreView, service: Service) -> tuple[int, ...]:
     """Return the ports that a healthy task reports. The recorded ones stay during an update, and while there is no report."""
     if (
         not runtime_policy(service.spec.labels).guards_updates
-        or is_job(service)
+        or has_job_mode(service)
         or is_awaited_to_complete(view, service)
     ):
         return ()

@@ -43,7 +43,7 @@ from manager.state.tasks.slots import (
     MAX_TASKS_PER_RECONCILE,
     IdGenerator,
     awaits_dependencies,
-    is_job,
+    has_job_mode,
     is_on_lost_node,
     new_task,
     should_task_run,
@@ -79,7 +79,7 @@ class RollingUpdateLoop(TaskCreatingLoop):
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         service = view.get(Service, key)
-        if service is None or service.pending_delete or is_job(service):
+        if service is None or service.pending_delete or has_job_mode(service):
             return []
         if is_update_paused(service) and not awaits_approval(service):
             return []

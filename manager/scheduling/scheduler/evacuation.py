@@ -33,7 +33,7 @@ from manager.state.services.update_order import starts_replacement_first
 from manager.state.tasks.sidecars import list_live_tasks, list_other_members
 from manager.state.tasks.slots import (
     awaits_dependencies,
-    is_job,
+    has_job_mode,
     is_task_stopped,
     restart_policy,
     service_mode_name,
@@ -189,7 +189,7 @@ def _find_volume_users(view: StoreView, group: Sequence[VolumePlacement]) -> Ite
 
 
 def _can_follow_volumes(view: StoreView, service: Service, task: Task) -> bool:
-    if is_job(service) or has_pinned_ports(service.spec) or has_socket_link(view, service):
+    if has_job_mode(service) or has_pinned_ports(service.spec) or has_socket_link(view, service):
         return False
     return find_unhealthy_sibling_task(view, service, task.slot) is None
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common.model import Node, Service, Task
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.constraints import fits_platform, format_platform
-from manager.state.tasks.slots import is_job, should_task_run
+from manager.state.tasks.slots import has_job_mode, should_task_run
 from manager.store.base import StoreView
 
 
@@ -19,7 +19,7 @@ def describe_platform_stops(view: StoreView, node: Node) -> Iterator[str]:
     ids = {task.service_id for task in tasks if should_task_run(task)}
     services = filter(None, (view.get(Service, id) for id in ids))
     for service in sorted(services, key=lambda service: service.spec.name):
-        if not is_job(service) and (other := find_other_platform(view, service, node)):
+        if not has_job_mode(service) and (other := find_other_platform(view, service, node)):
             yield (
                 f"service {service.spec.name} would stop, because no other node that accepts it has its platform "
                 f"{format_platform(node.description.platform)}: {suggest_platform_change(other)}"

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState
-from common.model.service import STOPPED_AS_CANCELED, STOPPED_AS_FINISHED
+from common.model.service import STOPPED_AS_FINISHED
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.services.rerun import finished_tasks
@@ -43,10 +43,10 @@ def without_starting_services(
 
 
 def _find_stop_cause(view: StoreView, service_id: str) -> str:
-    """A new version would hide that the service has finished. A job that is only created must not start unasked."""
+    """A new version would hide that the service has finished."""
     service = view.get(Service, service_id)
     if service is None:
-        return STOPPED_AS_CANCELED
+        return ""
     if service.stopped:
         return service.stop_cause
     return STOPPED_AS_FINISHED if has_exited(view, service) else ""

@@ -26,7 +26,7 @@ from manager.store.base import StoreView
 _RESOURCE_SECTIONS = ("networks", "volumes", "secrets", "configs")  # project sections that services reference
 
 
-def select_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
+def limit_to_selected_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
     """Restrict `prepared` to the selected services and the resources that they use.
 
     Raises InvalidArgument for an unknown service. Raises Conflict if the stack exists without a revision, because its other services
@@ -70,25 +70,17 @@ def restrict_to_selected_services(prepared: PreparedDeployment) -> PreparedDeplo
     return prepared._replace(deployment=deployment, translated=translated, services=_select_keys(specs, services))
 
 
-def keep_inactive_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
-    """Protect existing services from removal if they are still in the compose files but not in an active profile."""
-    inactive = {cluster_service_name(prepared.name, key) for key in prepared.deployment.inactive}
-    existing = {service.spec.name for service in view.find(Service, "stack", prepared.name)}
-    return prepared._replace(spared={*prepared.spared, *(inactive & existing)})
-
-
 def merge_with_running_services(
-    view: StoreView, stack: Stack, partial: Deployment, vault: Vault
+    view: StoreView, stack: Stack, partial: Deployment, staying: Collection[str], vault: Vault
 ) -> tuple[Deployment, ServiceFiles]:
     """Complete a partial deployment with the definitions that the other services actually run, to form the next revision.
 
     Also return the versions of the secrets and configs that those services have.
     """
-    inactive = {*partial.inactive}
     others = (
         key for key in stack.current_revision.project.get("services", {}) if key not in partial.project["services"]
     )
-    keys = [key for key in others if partial.only or key in inactive]
+    keys = [key for key in others if partial.only or key in staying]
     running = find_running_deployments(view, stack, keys, vault)
     files = {use: version for each in running for use, version in list_file_versions(each, each.only).items()}
     return merge_deployments(partial, running), files

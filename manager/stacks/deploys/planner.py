@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
+from common.compose.service_names import cluster_service_name
 from common.compose.sidecars import without_owners
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.ids import random_object_id
@@ -18,14 +19,13 @@ from common.model.kinds import kind_noun
 from common.one_off import ONE_OFF_LABEL
 from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.tasks.reaper import service_removal_changes
-from manager.stacks.checkouts.project_directories import keep_foreign_services, record_project_directory
+from manager.stacks.checkouts.project_directories import record_project_directory
 from manager.stacks.deploys.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.deploys.mounted_files import find_file_object, plan_mounted_file, with_file_id
 from manager.stacks.deploys.partial_deploy import (
-    keep_inactive_services,
+    limit_to_selected_services,
     merge_with_running_services,
     restrict_to_selected_services,
-    select_services,
 )
 from manager.stacks.deploys.published_names import limit_published_names, record_published_names
 from manager.stacks.deploys.reported_notes import record_reported_notes
@@ -54,15 +54,15 @@ from manager.stacks.plans.translate import MountedFile, PreparedDeployment
 from manager.stacks.plans.volumes import plan_new_volumes
 from manager.stacks.revisions import append_stack_revision, find_stack, record_service_sources
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
+from manager.stacks.selection.clashes import check_no_clashes
+from manager.stacks.selection.record import record_selection
+from manager.stacks.selection.staying_services import StayingServices, describe_staying_services, find_staying_services
 from manager.stacks.services.base_images import warn_about_older_bases
 from manager.stacks.services.confined_versions import retire_confined_versions
-from manager.stacks.services.enabled_services import record_enabled_services
 from manager.stacks.services.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.services.maintenance import carry_over_maintenance
 from manager.stacks.services.moved_tags import apply_moved_tag_policy
 from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
-from manager.stacks.services.other_project import keep_other_project
-from manager.stacks.services.projects import record_projects
 from manager.stacks.services.removed_services import record_removed_services
 from manager.stacks.services.renames import with_rename_fallbacks
 from manager.stacks.services.services import DesiredService, MissingReference, plan_service
@@ -121,16 +121,19 @@ def plan_deploy(
     The services in `live_specs` get those specs instead of the project's (manager/stacks/deploys/live_specs.py).
     """
     requested = prepared.deployment
-    prepared = _limit_to_affected_services(view, prepared)
+    is_from_history = bool(restored) or keeps_release
+    staying = StayingServices() if is_from_history else find_staying_services(view, prepared.name, requested, vault)
+    prepared = _limit_to_affected_services(view, prepared, staying)
     if find_group_of_stack(view, prepared.name) and not (restored or live_specs):
         from manager.stacks.preview_conflicts.report import check_preview_conflicts  # it loads a YAML library
 
         check_preview_conflicts(view, prepared)
-    prepared = keep_inactive_services(view, prepared)
+    if not is_from_history:
+        check_no_clashes(view, prepared, staying.undeclared)
     prepared = apply_moved_tag_policy(view, prepared)
     prepared = prepared._replace(services={**prepared.services, **live_specs})
     prepared = nest_project_volumes(view, prepared, is_rollback=bool(restored))
-    if restored or keeps_release:
+    if is_from_history:
         prepared = limit_published_names(view, prepared, restored)
     name, deployment, translated, *_ = prepared
     skipped, skipped_jobs = _find_skipped(view, prepared, vault, restored, keeps_release=keeps_release)
@@ -157,27 +160,28 @@ def plan_deploy(
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     before = advance_stack(view, convert_legacy_stack(view, stack))
     before = close_replaced_progress(view, planner.planned_view, before)
-    revised = _append_revision(view, before, prepared, vault, note)
+    revised = _append_revision(view, before, prepared, staying.keys, vault, note)
     released = () if keeps_release else deployment.project.get("services", {})
     kept_sources = {key: source for key, source in find_service_sources(view, before).items() if key not in released}
     if restored:
         kept_sources = restored.service_sources | kept_sources
     revised = record_service_sources(before, revised, deployment.source, kept_sources)
-    is_from_files = requested.origin is not None and not (restored or keeps_release)
-    revised = record_projects(before, revised, requested, vault, is_from_files=is_from_files)
+    revised = record_selection(
+        planner.planned_view, before, revised, requested, staying.others, vault, is_from_history=is_from_history
+    )
     revised = start_progress(planner.planned_view, before, revised, planner.steps, {*skipped, *skipped_jobs})
     delivering = () if keeps_release else prepared.services.values()
     revised = with_deployed_files(view, planner.planned_view, revised, delivering, restored)
     if keeps_release:
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
     revised = record_removed_services(view, planner.planned_view, revised)
-    revised = record_enabled_services(planner.planned_view, before, revised, requested, is_from_files=is_from_files)
     revised = record_published_names(planner.planned_view, revised)
     revised = record_checked_paths(revised, requested.checked_paths)
     failover_notes = _describe_blocked_failovers(planner.planned_view, revised, prepared)
     revised = record_reported_notes(planner.planned_view, revised, prepared.services, failover_notes)
 
-    notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
+    notes = [*deployment.notes, *describe_staying_services(staying, requested), *translated.notes]
+    notes += volume_warnings.placement_warnings(view, prepared.services)
     notes += foreign_volume_warnings(view, name, prepared.services)
     notes += planner.warnings
     notes += failover_notes.values()
@@ -226,13 +230,14 @@ def _is_edit_of_checkout(view: StoreView, prepared: PreparedDeployment) -> bool:
     return prepared.deployment.is_edit and stack is not None and stack.origin is not None
 
 
-def _limit_to_affected_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
-    prepared = keep_legacy_service_specs(view, prepared)
-    prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
-    prepared = keep_other_project(view, prepared)
+def _limit_to_affected_services(
+    view: StoreView, prepared: PreparedDeployment, staying: StayingServices
+) -> PreparedDeployment:
+    prepared = keep_services_with_bind_mounts(view, keep_legacy_service_specs(view, prepared))
     if prepared.deployment.only and not prepared.translated.errors:
-        prepared = select_services(view, prepared)
-    return prepared
+        prepared = limit_to_selected_services(view, prepared)
+    spared = {cluster_service_name(prepared.name, key) for key in staying.keys}
+    return prepared._replace(spared=spared.union(prepared.spared))
 
 
 def _describe_blocked_failovers(planned: StoreView, stack: Stack, prepared: PreparedDeployment) -> dict[str, str]:
@@ -246,14 +251,16 @@ def _has_effect(steps: Iterable[DeployPlanStep]) -> bool:
     return any(step.action != "keep" or step.restarts for step in steps)
 
 
-def _append_revision(view: StoreView, stack: Stack, prepared: PreparedDeployment, vault: Vault, note: str) -> Stack:
+def _append_revision(
+    view: StoreView, stack: Stack, prepared: PreparedDeployment, staying: Collection[str], vault: Vault, note: str
+) -> Stack:
     deployment = prepared.deployment
     note = note or (STACK_DEPLOY_NOTE if deployment.keep_networks else "")
     specs = (replace(spec, traefik=True) for spec in prepared.services.values())
     hostnames = [*acme_hostnames(route for spec in specs for route in explicit_web_routes(spec))]
     files = {file.use: file.version for file in prepared.mounted_files if file.use.service in prepared.services}
-    if deployment.only or deployment.inactive:
-        deployment, kept_files = merge_with_running_services(view, stack, deployment, vault)
+    if deployment.only or staying:
+        deployment, kept_files = merge_with_running_services(view, stack, deployment, staying, vault)
         files.update(kept_files)
         hostnames += stack.current_revision.hostnames
     revised = append_stack_revision(view, stack, deployment, vault, note, hostnames, files)

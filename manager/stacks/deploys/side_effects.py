@@ -17,7 +17,7 @@ from manager.state.lookup import node_name
 from manager.state.overlay_view import view_after_changes
 from manager.state.services.dependencies import resolve_dependency
 from manager.state.tasks.sidecars import list_other_members, list_sharers
-from manager.state.tasks.slots import current_generation, is_job, should_task_run
+from manager.state.tasks.slots import current_generation, has_job_mode, should_task_run
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.volumes import find_volume_placement, mounted_volume_names, task_mounts_volume
 from manager.store.base import StoreView
@@ -132,7 +132,7 @@ def _find_dependent_tasks(planned: StoreView, changed: list[Service]) -> Iterato
     while pending:
         service = pending.pop()
         for dependent in planned.find(Service, "depends_on", service.spec.name.lower()):
-            if dependent.id in restarted or is_job(dependent):
+            if dependent.id in restarted or has_job_mode(dependent):
                 continue
             followed = _find_followed_generation(planned, dependent, service)
             if followed and (followed != current_generation(service) or service.id in restarted):

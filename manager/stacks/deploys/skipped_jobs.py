@@ -14,7 +14,7 @@ from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.plans.spec_diff import FieldChange
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
-from manager.stacks.services.projects import read_projects
+from manager.stacks.selection.projects import read_projects
 from manager.state.services.health import HEALTHY, assess_health
 from manager.state.services.rerun_decision import RerunRequest, SkipReason
 from manager.state.services.rerun_facts import decide_reruns

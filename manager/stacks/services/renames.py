@@ -21,7 +21,7 @@ from manager.state.images import pull_credentials
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.policy import service_policy
 from manager.state.services.stable_version import describe_working_version, with_inherited_fallback
-from manager.state.tasks.slots import is_job
+from manager.state.tasks.slots import has_job_mode
 from manager.state.vault import Vault
 from manager.state.volumes.slot_pins import current_slot_pins
 from manager.store.base import Change, PutObject, StoreView
@@ -96,7 +96,7 @@ def _can_roll_back(planned: StoreView, created: Service) -> bool:
     policy = service_policy(created)
     if not policy.tracks_stable_version or policy.update.failure_action != "rollback":
         return False
-    if created.spec.canary or is_job(created):
+    if created.spec.canary or has_job_mode(created):
         return False
     return not is_awaited_to_complete(planned, created)
 

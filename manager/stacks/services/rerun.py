@@ -22,8 +22,8 @@ from manager.state.tasks.slots import (
     choose_task_version,
     current_job_iteration,
     group_by_slot,
+    has_job_mode,
     is_handing_over,
-    is_job,
     is_slot_finished,
     new_task,
     should_task_run,
@@ -69,7 +69,7 @@ def finished_tasks(view: StoreView, service: Service) -> list[Task]:
     if ONE_OFF_LABEL in service.spec.labels:
         return []
     candidates = view.find(Task, "service", service.id)
-    if is_job(service):
+    if has_job_mode(service):
         candidates = [
             task for task in candidates if task.job_iteration == Version(index=current_job_iteration(service))
         ]
@@ -86,7 +86,7 @@ def list_exited_services(view: StoreView, stack: str) -> list[str]:
 
 def rerun_tasks(view: StoreView, service: Service, tasks: list[Task], ids: IdGenerator) -> tuple[PutObject, ...]:
     """Return the changes that replace `tasks` with new ones, which wait for the service's dependencies again."""
-    if is_job(service):
+    if has_job_mode(service):
         return (PutObject(advance_job_iteration(view, service, service)),)
     service = _with_dependency_wait(service)
     changes = [PutObject(service)]
@@ -107,7 +107,7 @@ def reset_restart_backoff(view: StoreView, service: Service) -> list[PutObject]:
 
     An update keeps its count of failures, which decides on its rollback.
     """
-    if is_job(service) or is_replacing_tasks(service):
+    if has_job_mode(service) or is_replacing_tasks(service):
         return []
     held = filter(is_task_start_held, tasks_in_phase(view, service, "delayed"))
     looping = (task for task in held if keeps_failing(service, task) or keeps_completing(task))

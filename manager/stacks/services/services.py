@@ -49,7 +49,7 @@ from manager.state.services.port_claims import renew_port_claim
 from manager.state.services.update_order import expected_update_order
 from manager.state.status.problems import find_restore_error
 from manager.state.tasks.canary import awaits_approval, is_update_paused
-from manager.state.tasks.slots import IdGenerator, is_job, should_task_run
+from manager.state.tasks.slots import IdGenerator, has_job_mode, should_task_run
 from manager.state.tasks.specs import (
     changes_target_port,
     host_mode_ports,
@@ -445,9 +445,9 @@ def _image_name(service: Service) -> str:
 def _with_restarts(view: StoreView, step: DeployPlanStep, old: Service, new: Service) -> DeployPlanStep:
     """Return `step` with the number of tasks that the updater will replace, and the fields that cause their replacement."""
     tasks = [*filter(should_task_run, view.find(Task, "service", old.id))]
-    if is_job(new) and new.spec.schedule:
+    if has_job_mode(new) and new.spec.schedule:
         return step
-    if is_job(new):
+    if has_job_mode(new):
         return replace(step, restarts=len(tasks), restart_causes=["updating a job reruns it"])
 
     starts_update = new.spec_version != old.spec_version or _is_update_stuck(old)

@@ -16,7 +16,7 @@ from manager.stacks.plans.plan import format_service_note
 from manager.stacks.services.renames import stack_services_by_id
 from manager.state.lookup import node_name
 from manager.state.services.update_order import starts_replacement_first
-from manager.state.tasks.slots import is_job, should_task_run
+from manager.state.tasks.slots import has_job_mode, should_task_run
 from manager.state.tasks.specs import is_replaced_version
 from manager.state.volumes.slot_pins import (
     current_volumes,
@@ -153,7 +153,7 @@ def _find_cause(
         return Cause.REPLACED
     if mount is None and image_paths is not None and report.path not in (path.rstrip("/") for path in image_paths):
         return Cause.UNDECLARED
-    if should_task_run(volume.task) and not is_job(new) and starts_replacement_first(planned, new, volume.task):
+    if should_task_run(volume.task) and not has_job_mode(new) and starts_replacement_first(planned, new, volume.task):
         return Cause.START_FIRST
     if mount is not None or image_paths is not None or _has_image_declared(planned, new, report):
         return None

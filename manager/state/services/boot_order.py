@@ -18,7 +18,13 @@ from common.reasons import BOOT_REASONS
 from manager.state.services.dependencies import list_running_dependencies
 from manager.state.services.policy import service_policy
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, is_unhealthy
-from manager.state.tasks.slots import awaits_dependencies, is_job, is_on_lost_node, should_task_run, timedelta_from_ns
+from manager.state.tasks.slots import (
+    awaits_dependencies,
+    has_job_mode,
+    is_on_lost_node,
+    should_task_run,
+    timedelta_from_ns,
+)
 from manager.state.tasks.task_counts import keeps_failing
 from manager.store.base import StoreView
 from manager.store.indices import task_phases
@@ -74,7 +80,7 @@ class _BootWait:
         return pending_deadline(since, self._timeout, self._view.now) is not None
 
     def is_awaited(self, dependency: Service, condition: str, *, is_required: bool) -> bool:
-        if dependency.stopped or is_job(dependency):
+        if dependency.stopped or has_job_mode(dependency):
             return False
 
         is_starting = False

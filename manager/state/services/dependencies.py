@@ -25,7 +25,7 @@ from manager.state.progress_lookup import (
 from manager.state.services.policy import replaces_despite_failure, service_policy
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.tasks.runs import awaits_first_run, has_completed_during_current_run
-from manager.state.tasks.slots import awaits_dependencies, desired_replicas, is_job
+from manager.state.tasks.slots import awaits_dependencies, desired_replicas, has_job_mode
 from manager.state.tasks.task_counts import (
     count_service_tasks,
     follows_early_completion,
@@ -186,7 +186,7 @@ def has_failed_condition(view: StoreView, service: Service, condition: str) -> b
         return True
     return condition == "healthy" and (
         any(task.status.reason in UNHEALTHY_REASONS for task in tasks_in_phase(view, service, "unhealthy"))
-        or (not is_job(service) and next(permanently_finished_tasks(view, service, "complete"), None) is not None)
+        or (not has_job_mode(service) and next(permanently_finished_tasks(view, service, "complete"), None) is not None)
     )
 
 

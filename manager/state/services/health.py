@@ -38,7 +38,7 @@ from manager.state.tasks.slots import (
     FAILURE_STATES,
     awaits_dependencies,
     desired_replicas,
-    is_job,
+    has_job_mode,
     is_slot_finished,
     is_task_stopped,
     service_mode_name,
@@ -478,7 +478,7 @@ def _assess_settled_service(view: StoreView, service: Service, counts: TaskCount
     if counts.ready == counts.desired and (counts.desired or total_completions(service.spec.mode) == 0):
         return Assessment(HEALTHY)
 
-    is_running_job = counts.running and is_job(service)
+    is_running_job = counts.running and has_job_mode(service)
     if not is_running_job and (failed := next(permanently_finished_tasks(view, service, "failed"), None)):
         return Assessment(FAILED, failed.status.err or UNKNOWN_REASON)
     if not counts.desired and view.now - service.updated_at >= TASK_CREATION_TIME:

@@ -13,7 +13,7 @@ from common.model import PortConfig, Service, Task
 from common.one_off import ONE_OFF_LABEL
 from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.stop_order import may_stop_tasks
-from manager.state.tasks.slots import desired_replicas, group_by_slot, is_job, is_slot_finished, should_task_run
+from manager.state.tasks.slots import desired_replicas, group_by_slot, has_job_mode, is_slot_finished, should_task_run
 from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, port_key
 
@@ -33,7 +33,7 @@ def _has_exited(view: StoreView, service: Service) -> bool:
     tasks = view.find(Task, "service", service.id)
     if not tasks or not all(task.status.state.terminal for task in tasks):
         return False
-    if is_job(service):
+    if has_job_mode(service):
         return ONE_OFF_LABEL in service.spec.labels  # other jobs can be retried or scheduled
     if any(map(should_task_run, tasks)):
         return False

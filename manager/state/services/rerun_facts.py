@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from common.compose.service_names import compose_service_key
-from common.model import Service, Stack
+from common.model import Service, Stack, Task
 from common.model.service import STOPPED_AS_CANCELED, STOPPED_AS_FINISHED, Dependency
 from common.model.stack import StackProject
 from common.one_off import ONE_OFF_LABEL
@@ -13,8 +13,16 @@ from manager.state.lookup import stack_name_of
 from manager.state.main_project import is_main_project
 from manager.state.progress_lookup import find_service_stack, is_skipped_migration
 from manager.state.services.dependencies import is_blocked_by_stopped, resolve_dependency
+from manager.state.services.kinds import is_server
 from manager.state.services.policy import is_exposed
-from manager.state.services.rerun_decision import RerunRequest, RunState, ServiceRunFacts, SkipReason, find_skipped_jobs
+from manager.state.services.rerun_decision import (
+    ENDED_STATES,
+    RerunRequest,
+    RunState,
+    ServiceRunFacts,
+    SkipReason,
+    find_skipped_jobs,
+)
 from manager.state.tasks.finished import has_exited, has_failed_slot
 from manager.state.tasks.slots import awaits_dependencies, desired_replicas, restart_policy
 from manager.store.base import StoreView
@@ -37,7 +45,8 @@ def read_run_state(view: StoreView, service: Service) -> RunState:
     restarts = restart_policy(service).condition != "none" or service.spec.schedule is not None
     if service.stop_cause == STOPPED_AS_CANCELED and not restarts:
         return RunState.CANCELED
-    return RunState.STOPPED
+    was_only_created = not view.size(Task, "service", service.id)
+    return RunState.CANCELED if was_only_created and not is_server(service) else RunState.STOPPED
 
 
 def decide_reruns(
@@ -96,19 +105,14 @@ def _read_last_enabled(
 
     # Versions before 0.7.0 recorded no profiles. A job was certainly enabled only if a server depends on it.
     enabled: dict[str, bool | None] = dict.fromkeys(services)
-    pending = [key for key, service in services.items() if _is_server(service, states[key])]
+    unfinished = (key for key in services if states[key] is not RunState.FINISHED)
+    pending = [key for key in unfinished if states[key] not in ENDED_STATES or is_server(services[key])]
     while pending:
         key = pending.pop()
         if key in services and not enabled[key]:
             enabled[key] = True
             pending += (dependency.service for dependency in services[key].spec.depends_on)
     return enabled
-
-
-def _is_server(service: Service, state: RunState) -> bool:
-    if state in (RunState.CANCELED, RunState.FAILED):
-        return is_exposed(service.spec)
-    return state is not RunState.FINISHED
 
 
 def _find_needed(

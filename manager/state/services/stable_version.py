@@ -24,7 +24,13 @@ from manager.state.services.health import STABLE_UPTIME
 from manager.state.services.policy import replaces_despite_failure, service_policy
 from manager.state.services.task_condition import slow_start_deadline
 from manager.state.tasks.canary import IN_PROGRESS_MESSAGE, is_update_paused, with_canary_state
-from manager.state.tasks.slots import awaits_dependencies, desired_replicas, is_job, is_on_lost_node, should_task_run
+from manager.state.tasks.slots import (
+    awaits_dependencies,
+    desired_replicas,
+    has_job_mode,
+    is_on_lost_node,
+    should_task_run,
+)
 from manager.state.tasks.specs import (
     changes_target_port,
     force_new_version,
@@ -146,7 +152,7 @@ def _runs_current_version(view: StoreView, service: Service) -> bool:
 
 def _with_fallback(view: StoreView, before: Service, after: Service) -> Service:
     """Return the updated service `after` with the version that it falls back to, if there is one that works."""
-    if not service_policy(after).tracks_stable_version or is_job(after) or replaces_despite_failure(after.spec):
+    if not service_policy(after).tracks_stable_version or has_job_mode(after) or replaces_despite_failure(after.spec):
         return replace(after, fallback=None)
 
     if before.fallback and before.fallback.spec_version == after.spec_version.index:
@@ -173,7 +179,12 @@ def with_inherited_fallback(view: StoreView, created: Service, spec: ServiceSpec
 
 def needs_new_tasks_to_verify(view: StoreView, service: Service, spec: ServiceSpec) -> bool:
     """Return whether `spec` sends a working service's traffic to another port, which must be tried like any new version."""
-    if not runtime_policy(spec.labels).guards_updates or is_job(service) or service.canary_state or service.fallback:
+    if (
+        not runtime_policy(spec.labels).guards_updates
+        or has_job_mode(service)
+        or service.canary_state
+        or service.fallback
+    ):
         return False
     if replaces_despite_failure(spec):
         return False

@@ -3,15 +3,9 @@
 from __future__ import annotations
 
 from common.model import Node, Service, Task
-from manager.state.services.dependencies import is_awaited_to_complete
-from manager.state.tasks.slots import is_job
+from manager.state.services.kinds import runs_to_completion
 from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
-
-
-def runs_to_completion(view: StoreView, service: Service) -> bool:
-    """Return whether the service is a job, or is used as one, like a migration whose completion other services wait for."""
-    return is_job(service) or is_awaited_to_complete(view, service)
 
 
 def is_stateless(view: StoreView, service: Service, task: Task) -> bool:

@@ -25,7 +25,7 @@ from manager.state.services.dependencies import is_replacing_tasks, resolve_depe
 from manager.state.services.policy import is_exposed, serves_requests, service_policy
 from manager.state.tasks.slots import (
     EXITED_STATES,
-    is_job,
+    has_job_mode,
     is_waiting_for_node,
     may_restart,
     should_task_run,
@@ -214,7 +214,7 @@ def _image_without_digest(service: Service) -> str:
 
 def _was_starting(view: StoreView, dependency: Service, service: Service, task: Task, deployed_at: datetime) -> bool:
     """Return whether the dependency may not have accepted connections at some point in the life of `task`."""
-    if dependency.stopped or is_job(dependency):
+    if dependency.stopped or has_job_mode(dependency):
         return False
     counts = count_service_tasks(view, dependency)
     if counts.pending or counts.starting or is_replacing_tasks(dependency):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from common.compose.service_names import cluster_service_name
 from common.model import Service, Stack
 from common.one_off import ONE_OFF_LABEL
-from manager.state.services.policy import is_exposed
+from manager.state.services.kinds import is_server
 from manager.state.services.rerun_decision import ENDED_STATES
 from manager.state.services.rerun_facts import read_run_state, service_key
 from manager.state.tasks.task_counts import count_service_tasks, permanently_finished_tasks
@@ -33,11 +33,11 @@ def list_ended_jobs(view: StoreView, stack: Stack) -> list[str]:
 def is_job_record_outdated(view: StoreView, stack: Stack, service: Service) -> bool:
     if service.pending_delete or ONE_OFF_LABEL in service.spec.labels:
         return False
-    return _is_ended_job(view, service) != (service_key(service) in stack.ended_jobs)
+    return is_ended_job(view, service) != (service_key(service) in stack.ended_jobs)
 
 
-def _is_ended_job(view: StoreView, service: Service) -> bool:
-    if is_exposed(service.spec) or not (service.stopped or has_finished(view, service)):
+def is_ended_job(view: StoreView, service: Service) -> bool:
+    if is_server(service) or not (service.stopped or has_finished(view, service)):
         return False
     return read_run_state(view, service) in ENDED_STATES
 

@@ -37,7 +37,7 @@ from manager.state.services.policy import is_exposed, service_policy
 from manager.state.stacks.ended_jobs import list_ended_jobs
 from manager.state.stacks.secondary_jobs import has_failed_for_good, is_secondary_job
 from manager.state.tasks.canary import awaits_approval
-from manager.state.tasks.slots import is_job, task_uptime, timedelta_from_ns
+from manager.state.tasks.slots import has_job_mode, task_uptime, timedelta_from_ns
 from manager.state.tasks.specs import is_same_task_template, without_placement
 from manager.state.tasks.task_counts import permanently_finished_tasks, tasks_in_phase
 from manager.store.base import StoreView
@@ -125,7 +125,7 @@ def advance_progress(view: StoreView, progress: ServiceProgress, *, is_current: 
 
 def _is_scaling_down(view: StoreView, service: Service, progress: ServiceProgress) -> bool:
     """Return whether the deploy waits for removed replicas. The service's health ignores them, but `service ls` counts them."""
-    if progress.state != DEPLOYING or is_job(service):
+    if progress.state != DEPLOYING or has_job_mode(service):
         return False
     removed = (task for task in view.find(Task, "service", service.id) if task.desired_state is TaskState.REMOVE)
     running = (task for task in removed if task.status.state is TaskState.RUNNING)
@@ -146,7 +146,7 @@ def is_unfinished(service: Service, progress: ServiceProgress) -> bool:
     version = service.spec_version.index
     if version == progress.spec_version:
         return progress.state in (DEPLOYING, FAILED)
-    return version != progress.stable_version and progress.state != COMPLETED and not is_job(service)
+    return version != progress.stable_version and progress.state != COMPLETED and not has_job_mode(service)
 
 
 def close_progress(view: StoreView, progress: ServiceProgress, successor: int) -> ServiceProgress:
@@ -172,7 +172,7 @@ def is_ready(view: StoreView, service: Service, current: health.ServiceHealth) -
 def monitor_deadline(view: StoreView, service: Service) -> datetime | None:
     """Return when the newest task will have run for the monitor period, or None if it has, or if an update has monitored it."""
     newest = next(tasks_in_phase(view, service, "running"), None)
-    if newest is None or is_job(service):
+    if newest is None or has_job_mode(service):
         return None
     if service.update_status and service.update_status.completed_at and newest.settled_at:
         return None
@@ -216,10 +216,10 @@ def _superseded(progress: ServiceProgress, reason: str) -> ServiceProgress:
 
 def _reached(service: Service, progress: ServiceProgress, current: health.ServiceHealth) -> ServiceProgress:
     version = service.spec_version.index
-    if current.running and not is_job(service):
+    if current.running and not has_job_mode(service):
         progress = replace(progress, stable_version=version)
 
-    is_failure_hidden = progress.state == FAILED and not current.desired and not is_job(service)  # scaled to zero
+    is_failure_hidden = progress.state == FAILED and not current.desired and not has_job_mode(service)  # scaled to zero
     if version != progress.spec_version or is_failure_hidden:
         return progress
     has_exited = current.done and not current.running

@@ -12,9 +12,8 @@ from common.model.stack import StackProject
 from manager.state.main_project import is_main_project
 from manager.state.progress_lookup import find_service_stack
 from manager.state.services.health import FAILED, assess_health
-from manager.state.services.policy import serves_requests
+from manager.state.services.kinds import is_job
 from manager.state.stacks.ended_jobs import has_finished
-from manager.state.tasks.slots import is_job, restart_policy
 from manager.store.base import StoreView
 
 
@@ -24,11 +23,10 @@ def is_failed_secondary_job(view: StoreView, service: Service) -> bool:
 
 
 def is_secondary_job(view: StoreView, stack: Stack, service: Service) -> bool:
-    """A job is a service that runs once: it has no schedule, is not restarted, and has never served requests."""
-    if len(stack.projects) < 2 or service.spec.schedule or serves_requests(service):
+    """A job that has listened on a port may be a server without a restart policy, whose failure is a problem."""
+    if len(stack.projects) < 2 or not is_job(service) or service.listening_ports:
         return False
-    runs_once = is_job(service) or restart_policy(service).condition == "none"
-    return runs_once and _is_in_secondary_project(view, stack, service)
+    return _is_in_secondary_project(view, stack, service)
 
 
 def has_failed_for_good(view: StoreView, service: Service) -> bool:

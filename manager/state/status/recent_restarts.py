@@ -14,7 +14,7 @@ import msgspec
 from common.model import Service, Task, TaskState
 from common.reasons import Reason
 from manager.state.services.health import STABLE_UPTIME, UNKNOWN_REASON
-from manager.state.tasks.slots import is_job, should_task_run, task_uptime
+from manager.state.tasks.slots import has_job_mode, should_task_run, task_uptime
 from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
@@ -37,7 +37,7 @@ class RecentRestarts(msgspec.Struct, frozen=True, gc=False, rename="pascal"):
 
 
 def find_recent_restarts(view: StoreView, service: Service) -> RecentRestarts | None:
-    if service.stopped or is_job(service):
+    if service.stopped or has_job_mode(service):
         return None
     since = view.now - RECENT_PERIOD
     sample = [*islice(tasks_in_phase(view, service, "failed"), _MAX_SAMPLED_FAILURES)]

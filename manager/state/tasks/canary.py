@@ -13,7 +13,7 @@ from common.model import Service, Task, UpdateStatus
 from common.model.service import CanaryState
 from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
-from manager.state.tasks.slots import desired_replicas, group_by_slot, is_job, should_task_run
+from manager.state.tasks.slots import desired_replicas, group_by_slot, has_job_mode, should_task_run
 from manager.state.tasks.specs import is_version_outdated
 from manager.store.base import StoreView
 
@@ -35,7 +35,7 @@ def _start_canary(view: StoreView, before: Service, after: Service, old_version:
     """Create the canary state, or return None if no running task needs to be replaced."""
     slots = group_by_slot(filter(should_task_run, view.find(Task, "service", before.id)))
     if (
-        is_job(after)
+        has_job_mode(after)
         or not slots
         or old_version is None
         or old_version == after.spec_version.index

@@ -18,7 +18,7 @@ from manager.state.tasks.slots import (
     can_keep_tasks,
     current_job_iteration,
     group_by_slot,
-    is_job,
+    has_job_mode,
     is_on_lost_node,
     is_slot_finished,
     must_not_restart_elsewhere,
@@ -36,7 +36,7 @@ MAX_RUN_HISTORY = 100  # applies regardless of the cluster's limit
 def list_job_runs(service: Service) -> list[JobRun]:
     """Return the job's runs, oldest first, including the implicit run of a plain job."""
     status = service.job_status or JobStatus()
-    if status.runs or service.spec.schedule or not is_job(service):
+    if status.runs or service.spec.schedule or not has_job_mode(service):
         return status.runs
     version = service.spec_version.index
     return [

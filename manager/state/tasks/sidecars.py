@@ -18,7 +18,7 @@ from common.compose.names import STACK_LABEL
 from common.compose.sidecars import list_group_owner_names, list_owner_names
 from common.model import Service, Task, TaskSpec, TaskState
 from common.one_off import ONE_OFF_LABEL
-from manager.state.tasks.slots import is_job, should_task_run
+from manager.state.tasks.slots import has_job_mode, should_task_run
 from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
 
@@ -40,7 +40,7 @@ def list_sharers(view: StoreView, service: Service) -> list[Service]:
 
 def is_one_off_command(service: Service) -> bool:
     """Return whether the service is a job of `compose run`. Any user can set the label, so it does not suffice."""
-    return ONE_OFF_LABEL in service.spec.labels and is_job(service) and not service.spec.schedule
+    return ONE_OFF_LABEL in service.spec.labels and has_job_mode(service) and not service.spec.schedule
 
 
 def list_neighbors(view: StoreView, service: Service) -> list[Service]:

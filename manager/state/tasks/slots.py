@@ -57,7 +57,7 @@ def total_completions(mode: ServiceMode) -> int | None:
     return desired_replicas(mode) if job is None or job.total_completions is None else job.total_completions
 
 
-def is_job(service: Service) -> bool:
+def has_job_mode(service: Service) -> bool:
     return service_mode_name(service).endswith("-job")
 
 
@@ -82,7 +82,7 @@ def choose_task_version(service: Service, slot_tasks: Sequence[Task] = (), prede
     """
     current = service.spec_version
     previous = predecessor.spec_version if predecessor else None
-    if is_job(service):
+    if has_job_mode(service):
         return current
     if service.canary_state:
         return current if previous == current else stable_spec_version(service)
@@ -108,7 +108,7 @@ def _runs_earlier_version(service: Service, task: Task | None) -> bool:
 
 def has_desired_version(service: Service, task: Task) -> bool:
     """Return whether the task's spec version is still desired. This is always true for a job, whose runs keep their version."""
-    if is_job(service) or task.spec_version == service.spec_version:
+    if has_job_mode(service) or task.spec_version == service.spec_version:
         return True
     return task.spec_version == choose_task_version(service, (task,))
 
@@ -223,7 +223,7 @@ def _initial_desired_state(service: Service, *, ready: bool) -> TaskState:
         return TaskState.PENDING if container and container.volumes_from else TaskState.READY
     if ready:
         return TaskState.READY
-    return TaskState.COMPLETE if is_job(service) else TaskState.RUNNING
+    return TaskState.COMPLETE if has_job_mode(service) else TaskState.RUNNING
 
 
 def task_lifecycle_changed(change: ObjectChange) -> bool:
@@ -297,7 +297,7 @@ def may_restart(service: Service, task: Task) -> bool:
     In a compose project, a task that was stopped for being unhealthy is replaced even if the policy is "none", because docker compose
     would have kept the container running.
     """
-    if task.status.state == TaskState.COMPLETE and is_job(service):
+    if task.status.state == TaskState.COMPLETE and has_job_mode(service):
         return False
     if task.status.reason == Reason.STOPPED_BY_USER:
         return False

@@ -13,7 +13,7 @@ from manager.state.tasks.runs import awaits_first_run
 from manager.state.tasks.silent_tasks import find_silent_tasks
 from manager.state.tasks.slots import (
     current_job_iteration,
-    is_job,
+    has_job_mode,
     may_restart,
     restart_policy,
     stable_spec_version,
@@ -52,7 +52,7 @@ class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 def count_service_tasks(view: StoreView, service: Service) -> TaskCounts:
     """Count the service's tasks, excluding those on silent nodes."""
-    total, job, (current, *past) = total_completions(service.spec.mode), is_job(service), _generations(service)
+    total, job, (current, *past) = total_completions(service.spec.mode), has_job_mode(service), _generations(service)
     total = 0 if service.stopped or awaits_first_run(service) else total
     lost = Counter(key for task in find_silent_tasks(view, service) for key in task_phase_index_keys(task))
 
@@ -97,9 +97,9 @@ def permanently_finished_tasks(view: StoreView, service: Service, phase: str) ->
     A rollback reuses the old version number, so a slot's history can hold tasks from an earlier deployment of the same version.
     """
     policy = restart_policy(service)
-    limited = policy.max_attempts or policy.condition in ("none", "on-failure") or is_job(service)
+    limited = policy.max_attempts or policy.condition in ("none", "on-failure") or has_job_mode(service)
     final = (task for task in tasks_in_phase(view, service, phase) if limited and not may_restart(service, task))
-    return final if is_job(service) else (task for task in final if _is_newest_in_slot(view, task))
+    return final if has_job_mode(service) else (task for task in final if _is_newest_in_slot(view, task))
 
 
 def keeps_failing(service: Service, task: Task) -> bool:
@@ -125,5 +125,7 @@ def _is_newest_in_slot(view: StoreView, task: Task) -> bool:
 def _generations(service: Service) -> list[int]:
     """Return the spec versions that tasks may have, current first. For a job, return only the current iteration."""
     return (
-        [current_job_iteration(service)] if is_job(service) else [service.spec_version.index, *service.past_templates]
+        [current_job_iteration(service)]
+        if has_job_mode(service)
+        else [service.spec_version.index, *service.past_templates]
     )

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from common.model import Service, Task
 from common.model.shared import Mount
-from manager.state.tasks.slots import desired_replicas, is_job, should_task_run
+from manager.state.tasks.slots import desired_replicas, has_job_mode, should_task_run
 from manager.state.volumes.volumes import services_pinned_to_volume
 from manager.store.base import StoreView
 
@@ -22,7 +22,7 @@ def find_failover_users(view: StoreView, name: str) -> Sequence[tuple[Service, M
 
 
 def is_idle_reader(view: StoreView, service: Service, mount: Mount) -> bool:
-    return mount.read_only and (is_job(service) or _is_stopped(view, service))
+    return mount.read_only and (has_job_mode(service) or _is_stopped(view, service))
 
 
 def _is_stopped(view: StoreView, service: Service) -> bool:

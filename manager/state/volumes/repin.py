@@ -12,7 +12,7 @@ from common.model import Node, Service, SlotPin, Task
 from common.model.stop_reason import StopReason
 from manager.state.lookup import find_object, node_name
 from manager.state.tasks.sidecars import list_other_members
-from manager.state.tasks.slots import is_job, should_task_run, shut_down_task
+from manager.state.tasks.slots import has_job_mode, should_task_run, shut_down_task
 from manager.state.volumes.colocation import SERVICE_LINKS, find_group
 from manager.state.volumes.slot_pins import (
     current_slot_pins,
@@ -155,6 +155,6 @@ def move_pin(view: StoreView, pin: SlotPin, target: Node) -> Iterator[Change]:
 
 def _tasks_on_node(view: StoreView, service: Service, node_id: str) -> Iterator[Task]:
     """Yield the tasks to replace. A job's tasks finish where they are."""
-    for task in () if is_job(service) else view.find(Task, "service", service.id):
+    for task in () if has_job_mode(service) else view.find(Task, "service", service.id):
         if task.node_id == node_id and should_task_run(task) and not task.status.state.terminal:
             yield task

@@ -33,7 +33,7 @@ _LOGGED_PARAMETERS = ("name", "container", "fromImage", "repo", "tag", "t", "ref
 _READ_METHODS = ("GET", "HEAD", "OPTIONS")
 _UNAUDITED_WRITES = re.compile(
     r"/auth|/session|/dashboard/(project|ticket)|/containers/[^/]+/(wait|resize)|/exec/[^/]+/resize|/build/cancel"
-    r"|/v2/.+/blobs/uploads/?.*|/shoal/v1/(build/agent|checkup|repository(/deploy)?)"
+    r"|/v2/.+/blobs/uploads/?.*|/shoal/v1/(build/agent|checkup|repository(/deploy)?|cluster/stacks/[^/]+/selection)"
 )
 _SENSITIVE_READS = re.compile(  # reads that enter a container, or expose its files, an image or the cluster's keys
     r"/containers/[^/]+/(attach/ws|archive|export)|/dashboard/exec/[^/]+|/images(/.+)?/get|/shoal/v1/cluster/backup|/swarm/unlockkey"

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from cli.compose.find import ComposeProject
 from cli.escape import escape_control_chars
 from cli.stack.checkout.checkout import Checkout
-from cli.stack.checkout.origin import list_own_directories
 from cli.stack.checkout.settings import Setting
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
@@ -25,9 +23,6 @@ from cli.stack.checks.guard.variables import (
 )
 from cli.stack.deployed.stack import DeployedStack
 from common.composefile.normalize import normalize_project
-
-if TYPE_CHECKING:
-    from common.responses.stacks import StackSummaryJson
 
 # If several causes explain a change, the first one is reported.
 _CHECKS = (
@@ -83,9 +78,7 @@ def _takes_effect(checkout: Checkout, stack: DeployedStack, change: UnintendedCh
         return change.cause.affects_stack or _is_used_by_selection(project, section, name)
     if service in project.inactive:
         return False
-    if project.only and service not in project.only and not change.cause.affects_stack:
-        return False
-    return service in project.compose["services"] or not _is_kept_orphan(checkout, stack.summary, service)
+    return not project.only or service in project.only or change.cause.affects_stack
 
 
 def _is_used_by_selection(project: ComposeProject, section: str, name: str) -> bool:
@@ -94,15 +87,6 @@ def _is_used_by_selection(project: ComposeProject, section: str, name: str) -> b
     services = normalize_project(project.compose)["services"]
     selected = (services[key] for key in project.only or services)
     return name in find_used_resources(selected, section)
-
-
-def _is_kept_orphan(checkout: Checkout, summary: StackSummaryJson, service: str) -> bool:
-    """The managers keep the services of another project whose directory has the same name."""
-    project = checkout.project
-    directory = (summary.get("Directories") or {}).get(service, project.files.directory)
-    if not project.keep_orphans or directory in list_own_directories(summary, project.files.directory):
-        return False
-    return bool(summary.get("ProjectIDs", {}).get(directory) != checkout.project_id)
 
 
 def _describe_changes(cause: Cause, changes: Sequence[UnintendedChange]) -> Finding:

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from cli.compose.find import COMPOSE_FILE_NAMES
 from cli.stack.checkout.checkout import BY_USER, Checkout
 from cli.stack.checkout.files import digest_text
 from cli.stack.checkout.origin import is_from_other_directory
@@ -19,6 +18,7 @@ from cli.stack.checkout.sources import (
 )
 from cli.stack.checkout.value_files import ENV_FILE, INTERPOLATION, ValueRead
 from cli.stack.deployed.stack import DeployedStack
+from common.compose.file_names import COMPOSE_FILE_NAMES
 from common.compose.names import Sections
 from common.compose.variables import PROJECT_TEMPLATE, split_variable_key, variable_key
 from common.revision_notes import COMMIT_NOTE_PREFIX

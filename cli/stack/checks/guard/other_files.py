@@ -5,13 +5,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 
-from cli.compose.find import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES
 from cli.stack.checkout.checkout import BY_COMMIT, BY_USER, Checkout
 from cli.stack.checkout.files import VersionedFile
 from cli.stack.checkout.settings import Setting
 from cli.stack.checkout.sources import Source, find_supplied
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
+from common.compose.file_names import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES
 from common.compose.variables import DOTENV, PROJECT_TEMPLATE
 
 

@@ -1,0 +1,114 @@
+"""Rejects a deploy that needs the port, the route or the data files of a service that its files do not declare, and that stays."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from functools import partial
+
+from common.compose.errors import ComposeError
+from common.model import ContainerSpec, Node, Service, ServiceSpec, Task
+from common.specs.bind_mounts import writable_host_paths
+from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.stacks.plans.plan import DeployRejected
+from manager.stacks.plans.translate import PreparedDeployment
+from manager.stacks.selection.coverage import find_services_by_key
+from manager.state.services.released_ports import has_released_ports
+from manager.state.software import are_data_store_servers
+from manager.state.tasks.slots import should_task_run
+from manager.store.base import StoreView
+from manager.store.indices import claimed_ports, port_key
+from manager.validation.web import have_conflicting_routes
+
+_PATHS_WITHOUT_DATA = ("/etc/", "/run/", "/var/run/", "/tmp/", "/docker-entrypoint-initdb.d/")
+_DATA_DIRECTORY = re.compile(r"^/var/lib/|data(/|$)")
+
+
+def check_no_clashes(view: StoreView, prepared: PreparedDeployment, staying: Collection[str]) -> None:
+    """Raise DeployRejected. A clash that is already deployed passes, because this deploy does not cause it."""
+    if not staying:
+        return
+    deployed = find_services_by_key(view, prepared.name)
+    jobs = _list_declared_jobs({**{key: service.spec for key, service in deployed.items()}, **prepared.services})
+    errors = []
+    for key, spec in prepared.services.items():
+        for other_key in sorted(staying):
+            other = deployed[other_key]
+            describe = partial(_describe_clash, view, other, involves_job=key in jobs or other_key in jobs)
+            clash = describe(spec)
+            if clash and not (key in deployed and clash == describe(deployed[key].spec)):
+                message = (
+                    f"{key} {clash} of {other_key}, which stays. If {key} replaces it, "
+                    f"first run `shoal service rm {other.spec.name}`"
+                )
+                errors.append(ComposeError(f"services.{key}", message))
+    if errors:
+        raise DeployRejected(errors)
+
+
+def _describe_clash(view: StoreView, other: Service, spec: ServiceSpec, *, involves_job: bool) -> str:
+    if have_conflicting_routes(spec, other.spec):
+        return "needs a route"
+    if has_released_ports(view, other):
+        return ""  # on a development node, stopped services of several branches take turns
+    if ports := _list_contested_ports(view, spec, other):
+        return f"needs port {', '.join(ports)}"
+    if not involves_job and _is_second_server(spec, other.spec):
+        return "would start a second server on the files"
+    return ""
+
+
+def _list_contested_ports(view: StoreView, spec: ServiceSpec, other: Service) -> list[str]:
+    """Services on different nodes can publish the same port in host mode."""
+    ours = _find_publish_modes(spec)
+    theirs = _find_publish_modes(other.spec)
+    ports = sorted(ours.keys() & theirs.keys())
+    is_host_mode = all(ours[port] == theirs[port] == "host" for port in ports)
+    return [] if not ports or (is_host_mode and _has_free_node(view, spec, other)) else ports
+
+
+def _has_free_node(view: StoreView, spec: ServiceSpec, other: Service) -> bool:
+    taken = {task.node_id for task in view.find(Task, "service", other.id) if should_task_run(task)}
+    eligible = {node.id for node in view.all(Node) if node_satisfies_placement(node, spec.task_template)}
+    return eligible.isdisjoint(taken) or (spec.mode.global_ is None and bool(eligible - taken))
+
+
+def _find_publish_modes(spec: ServiceSpec) -> dict[str, str]:
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    return {port_key(port): port.publish_mode for port in claimed_ports(ports)}
+
+
+def _is_second_server(new: ServiceSpec, old: ServiceSpec) -> bool:
+    """Return whether `new` is certainly a second server on a data store's files.
+
+    A backup tool can have the same image and mounts, and a standby server can share an archive.
+    """
+    if not are_data_store_servers(new, old):
+        return False
+    sources = _find_data_directories(old).keys()
+    return bool(sources) and sources <= _find_data_mounts(new).keys()
+
+
+def _list_declared_jobs(specs: Mapping[str, ServiceSpec]) -> set[str]:
+    """A missing restart policy proves nothing here, because many databases have none."""
+    dependencies = (dependency for spec in specs.values() for dependency in spec.depends_on)
+    awaited = {dependency.service for dependency in dependencies if dependency.condition == "completed"}
+    return awaited.union(
+        key for key, spec in specs.items() if spec.schedule or spec.mode.replicated_job or spec.mode.global_job
+    )
+
+
+def _find_data_directories(store: ServiceSpec) -> dict[str, str]:
+    """Omit mounts such as /backups, if another one has a conventional path for data."""
+    mounts = _find_data_mounts(store)
+    return {source: target for source, target in mounts.items() if _DATA_DIRECTORY.search(target)} or mounts
+
+
+def _find_data_mounts(spec: ServiceSpec) -> dict[str, str]:
+    """Map each writable volume, with its subpath, and each writable host path to its path in the container."""
+    targets = {path: target for target, path in writable_host_paths(spec.task_template).items()}
+    for mount in (spec.task_template.container_spec or ContainerSpec()).mounts:
+        if mount.type == "volume" and not mount.anonymous and not mount.read_only:
+            subpath = mount.volume_options.subpath if mount.volume_options else ""
+            targets[f"{mount.source}/{subpath}"] = mount.target
+    return {source: target for source, target in targets.items() if not f"{target}/".startswith(_PATHS_WITHOUT_DATA)}
