@@ -20,7 +20,7 @@ origin_yes_option = click.option(
 remove_orphans_option = click.option(
     "--remove-orphans",
     is_flag=True,
-    help="Also remove the orphans on a development node, and the services of another project in this stack",
+    help="Also remove the orphans on a development node, and the services of other compose files",
 )
 
 

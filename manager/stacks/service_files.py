@@ -1,7 +1,7 @@
 """Tracks the services that mount another version of a secret or config than their stack's project has under that key.
 
 A project has one version for each key. A service that a deploy leaves alone keeps the version that it has, which can be an earlier
-one or that of a second project. Revisions record these exceptions, so that a rollback restores them.
+one or that of another compose file. Revisions record these exceptions, so that a rollback restores them.
 """
 
 from __future__ import annotations

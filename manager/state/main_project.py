@@ -1,4 +1,4 @@
-"""Recognizes a stack's *main project*, which is its application. Any other project is a second one, such as monitoring or a restore."""
+"""Recognizes a stack's *main project*, which is its application. A project is a StackProject: the services of files that deploy together."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from common.compose.names import check_stack_name
 from common.errors import Unavailable
 from common.model.stack import CommandFiles
 from common.responses.stacks import SelectionJson
-from common.service_selection import SELECTION_FEATURE, SELECTION_RELEASE
+from common.service_selection import FOLLOWED_DIRECTORY, SELECTION_FEATURE, SELECTION_RELEASE
 from manager.api.base import Endpoints
 from manager.stacks.selection.coverage import find_needed_services, select_by_files
 from manager.state.cluster_version import check_cluster_version
@@ -32,7 +32,8 @@ class SelectionApi(Endpoints):
             await self._context.store.barrier()
 
         view = self._context.store.view()
-        check_cluster_version(view, SELECTION_RELEASE, SELECTION_FEATURE, only_managers=True)
+        if files.project.directory != FOLLOWED_DIRECTORY:  # a commit always deploys through the manager that builds it
+            check_cluster_version(view, SELECTION_RELEASE, SELECTION_FEATURE, only_managers=True)
         selection = select_by_files(view, name, files, self._context.vault)
         response: SelectionJson = {
             "Orphans": sorted(selection.orphans),
