@@ -1,4 +1,4 @@
-"""Recognizes a stack's *main project*, which is its application. A project is a StackProject: the services of files that deploy together."""
+"""Recognizes a stack's *main project*, the StackProject of its application, as opposed to monitoring or a restore."""
 
 from __future__ import annotations
 

@@ -46,10 +46,8 @@ def is_data_store(spec: ServiceSpec) -> bool:
     return _image_name(spec) in DATA_STORE_IMAGES or _publishes_only_data_ports(spec)
 
 
-def are_data_store_servers(first: ServiceSpec, second: ServiceSpec) -> bool:
-    """Return whether both run a data store itself, instead of a tool from its image, such as pg_dump."""
-    if not (is_data_store(first) and is_data_store(second)):
-        return False
+def run_server_commands(first: ServiceSpec, second: ServiceSpec) -> bool:
+    """Return whether two data stores both run a server, instead of a tool from its image, such as pg_dump."""
     return _command(first) == _command(second) or (_has_server_command(first) and _has_server_command(second))
 
 

@@ -94,7 +94,7 @@ def test_only_a_clone_that_is_behind_the_stack_gets_a_warning(
     (tmp_path / "unrelated").mkdir()
     unrelated = GitRepository(tmp_path / "unrelated" / STACK)
     unrelated.commit(compose_file("web", command="other"))
-    assert "takes over web" in shoal(cluster, unrelated.directory, "plan")
+    assert "This replaces web" in shoal(cluster, unrelated.directory, "plan")
 
 
 def test_a_clones_env_file_is_named_only_if_it_changes_the_stack(

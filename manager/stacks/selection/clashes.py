@@ -13,8 +13,9 @@ from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.plans.plan import DeployRejected
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.selection.coverage import find_services_by_key
+from manager.state.kept_images import runs_data_store_image
 from manager.state.services.released_ports import has_released_ports
-from manager.state.software import are_data_store_servers
+from manager.state.software import run_server_commands
 from manager.state.tasks.slots import should_task_run
 from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, port_key
@@ -83,7 +84,7 @@ def _is_second_server(new: ServiceSpec, old: ServiceSpec) -> bool:
 
     A backup tool can have the same image and mounts, and a standby server can share an archive.
     """
-    if not are_data_store_servers(new, old):
+    if not (runs_data_store_image(new) and runs_data_store_image(old) and run_server_commands(new, old)):
         return False
     sources = _find_data_directories(old).keys()
     return bool(sources) and sources <= _find_data_mounts(new).keys()

@@ -165,9 +165,10 @@ def generate_job_steps(seed: int, length: int) -> list[str]:
     steps: list[str] = []
     while len(steps) < length:
         weights = {
-            f"job-up {random.choice(('default', 'default', 'profile', 'second', 'restore', 'importer'))}": 4,
+            f"job-up {random.choice(('default', 'default', 'profile', 'second', 'shared', 'restore', 'importer'))}": 4,
             f"job-cancel {random.choice(('stop', 'kill'))}": 1,
             f"job-compose {random.choice(('files', 'name'))} {random.choice(('stop', 'start', 'restart'))}": 4,
+            f"job-second {random.choice(('stop', 'kill', 'down'))}": 1,
             "job-create": 1,
             "job-apply": 1,
             "job-rollback": 1,

@@ -20,8 +20,9 @@ from worker.api.projects.reading import read_compose_project
 JOB_STACK = "tools"
 SETTLE_TIME = 30  # seconds
 _SECOND_FILE = "seed.yaml"
+_SHARED_FILE = "reload.yaml"  # it declares the database too
 _PROFILE_JOBS = frozenset(("restore", "importer"))  # the importer runs until it is stopped
-_JOBS = _PROFILE_JOBS | {"warm", "seed"}
+_JOBS = _PROFILE_JOBS | {"warm", "seed", "reload"}
 
 
 def _service(role: str, **settings: object) -> dict:
@@ -35,7 +36,8 @@ def _files() -> dict[str, dict]:
         "restore": _service("migrate", profiles=["tools"], links=["db"]),
         "importer": _service("worker", profiles=["tools"], links=["db"]),
     }
-    return {"compose.yaml": services, _SECOND_FILE: {"seed": _service("migrate")}}
+    shared = {"db": services["db"], "reload": _service("migrate", links=["db"])}
+    return {"compose.yaml": services, _SECOND_FILE: {"seed": _service("migrate")}, _SHARED_FILE: shared}
 
 
 class JobSteps:
@@ -48,10 +50,12 @@ class JobSteps:
         self._is_importer_canceled = False
 
     def do_job_up(self, scope: str) -> None:
-        """Deploy the "default" services, also those of the "profile", the "second" file, or a named job."""
+        """Deploy the "default" services, also those of the "profile", the "second" or the "shared" file, or a named job."""
         self._ensure_deployed()
         if scope == "second":
             self._run("up", "-d", "-f", _SECOND_FILE, allowed={"seed"})
+        elif scope == "shared":
+            self._run("up", "-d", "-f", _SHARED_FILE, allowed={"reload", *self._last_enabled})
         elif scope == "profile":
             self._last_enabled = {"warm", *_PROFILE_JOBS}
             self._run("up", "-d", "--profile", "tools", allowed=self._last_enabled)
@@ -60,6 +64,18 @@ class JobSteps:
             self._run("up", "-d", allowed=self._last_enabled)
         else:
             self._run("up", "-d", scope, allowed={scope, *self._last_enabled})
+
+    def do_job_second(self, command: str) -> None:
+        """Run "stop", "kill" or "down" with the second file."""
+        self._ensure_deployed()
+        before = self._list_started() - {"seed"}
+        self._run("compose", "-f", _SECOND_FILE, command, allowed=())
+        stopped = before - self._list_started()
+        require(not stopped, "other-files-services-stay", f"{command} stopped {sorted(stopped)}")
+
+    def _list_started(self) -> set[str]:
+        services = self._target.world.view.find(Service, "stack", JOB_STACK)
+        return {service.spec.name.removeprefix(f"{JOB_STACK}_") for service in services if not service.stopped}
 
     def do_job_create(self) -> None:
         """Create the profile's jobs without running them."""

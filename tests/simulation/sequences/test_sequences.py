@@ -7,6 +7,7 @@ from cli.stack.watch.progress import RevisionConvergence
 from manager.loops.updates import updater
 from manager.stacks.deploys import partial_deploy, planner
 from manager.stacks.gitops import builds
+from manager.stacks.selection.coverage import Selection
 from manager.stacks.volumes import volume_restore
 from manager.state.services import dependencies
 from manager.state.stacks import path_files
@@ -36,6 +37,7 @@ SEQUENCES = {
     "second stack, and down with a dropped volume": "second-stack; data-down plain",
     "services outside the selection": "second-project down -v; finished-job orphan start; unselected-removal down",
     "orphan returns after down": "data-up; set-storage cache none; data-down volume; set-storage cache volume",
+    "second files": "job-up shared; job-compose name restart; job-up second; job-second stop; job-second down",
     "finished and canceled jobs": (
         "job-up restore; job-up second; job-cancel stop; job-compose name restart; job-update-dependency; job-edit; "
         "job-rollback; job-compose files stop; job-compose files start"
@@ -412,6 +414,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "finished-job-stays-finished",
         "finished and canceled jobs",
         (planner, "find_jobs_to_skip", lambda *_, **__: {}),
+    ),
+    "every service is covered": (
+        "other-files-services-stay",
+        "second files",
+        ("manager.api.stacks.selection.select_by_files", lambda *_: Selection()),
     ),
     "named stop is not recorded": (
         "finished-job-stays-finished",

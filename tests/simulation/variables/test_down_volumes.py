@@ -47,9 +47,9 @@ def requests(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> set[str]:
     [
         ("down -v --remove-orphans", "rows socket db web", "volume rm --cluster shop_dumps shop_reports`"),
         ("down -v --profile tools", "rows socket dumps reports db web tool", ""),
-        ("down -v -f test.yaml", "web", "shop_rows shop_socket`"),
-        ("compose -f test.yaml down -v --remove-orphans", "socket web", "shop_rows`"),
-        ("down -v -f test.yaml web tool", "web", "shop_reports`"),
+        ("down -v -f test.yaml", "web", "keeping volume shop_socket: service shop_db needs it"),
+        ("compose -f test.yaml down -v --remove-orphans", "web", "shop_rows shop_socket`"),
+        ("down -v -f test.yaml web", "web", "service shop_db needs it"),
         ("down -v -f compose.yaml -f secrets.yaml", "rows socket db web", ""),
         ("down -v db", "rows db", "volume rm --cluster shop_socket`"),
         ("down -v tool", "reports tool", "service shop_db needs it"),
@@ -64,7 +64,7 @@ def test_files_and_profiles_select_the_deleted_volumes(
     assert requests == set(deleted.split())
 
 
-@pytest.mark.parametrize("command", ["down -v", "down -v db", "rm -fsv"])
+@pytest.mark.parametrize("command", ["down -v", "down -v db", "rm -fsv db"])
 def test_files_that_fail_to_load_stop_the_removal(laptop: Checkout, requests: set[str], command: str) -> None:
     assert "pass `-p shop` without -f" in laptop.shoal(f"compose -f invalid.yaml {command}", code=1)
     assert laptop.service("db")

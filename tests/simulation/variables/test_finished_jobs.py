@@ -28,6 +28,7 @@ services:
   follower: {{image: app, profiles: [tools], restart: always, depends_on: [importer]}}
 """
 SECOND_FILE = f"name: shop\nservices: {{seed: {{image: migrate, {KEY}}}}}"
+WITHOUT_FILES = [f"compose -p shop {verb}" for verb in ("restart", "stop", "start")]
 
 
 @pytest.fixture
@@ -328,3 +329,35 @@ def test_job_that_was_only_created_runs_only_if_it_is_named_or_enabled(laptop: C
     for command in ("compose stop", "compose start", "compose restart", "compose -p shop restart"):
         assert "restore" not in list_started(laptop, command), command
     assert list_started(laptop, "compose start restore") == {"restore"}
+
+
+def test_created_job_that_restarts_on_failure_counts_as_finished(laptop: Checkout) -> None:
+    restore = "restore: {image: migrate, profiles: [tools], restart: on-failure}"
+    laptop.write({"compose.yaml": f"services: {{db: {{image: app}}, {restore}}}"})
+    run(laptop, "compose --profile tools create")
+    assert list_started(laptop, "compose start") == {"db"}
+
+
+@pytest.mark.parametrize("application", ["", "-f production.yaml"])
+@pytest.mark.parametrize("is_restored_first", [True, False])
+@pytest.mark.parametrize("profile", ["", ", restore: {image: migrate, profiles: [tools]}"])
+def test_shared_database_never_reruns_the_job_of_a_restore_file(
+    laptop: Checkout, application: str, is_restored_first: bool, profile: str
+) -> None:
+    db = "db: {image: app, restart: always}"
+    laptop.write({"compose.yaml": f"services: {{{db}{profile}}}"})
+    laptop.write({"production.yaml": f"name: shop\nservices: {{{db}{profile}}}"})
+    laptop.write({"restore.yaml": f"name: shop\nservices: {{{db}, restore: {{image: migrate, links: [db]}}}}"})
+    deploys = [f"up -d {application}", "up -d -f restore.yaml"]
+    for command in reversed(deploys) if is_restored_first else deploys:
+        run(laptop, command)
+
+    for command in (*WITHOUT_FILES, "service update -d --force shop_db"):
+        assert "restore" not in list_started(laptop, command), command
+
+
+def test_restore_file_is_not_the_main_project_of_a_swarm_stack(laptop: Checkout) -> None:
+    laptop.write({"stack.yaml": "services: {db: {image: app}}", "seed.yaml": SECOND_FILE})
+    run(laptop, "stack deploy -c stack.yaml shop")
+    run(laptop, "up -d -f seed.yaml")
+    assert "seed" not in list_started(laptop, "compose -p shop restart")

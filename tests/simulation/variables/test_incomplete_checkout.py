@@ -76,7 +76,6 @@ def service(settings: str) -> str:
         service("environment: [READ_ONLY=yes]"),
         service("deploy: {replicas: 1}"),
         service("x-shoal: {web: {address: 'shop.example.com:80', maintenance: true}}"),
-        "services: {debugger: {image: app}}",
     ],
 )
 def test_only_the_same_checkout_can_drop_a_temporary_file(
@@ -88,8 +87,7 @@ def test_only_the_same_checkout_can_drop_a_temporary_file(
     deploy_and_clone(laptop, clone, tracked, {})
     before = laptop.cluster.get(STACK_PATH)["Revisions"][-1]["Project"]
     laptop.shoal(f"up --no-start {BOTH_FILES}")
-    if "debugger" not in temporary:
-        clone.shoal("up --no-start", 1)
+    clone.shoal("up --no-start", 1)
     if origin_format == "0.2.0":  # which recorded no checkout
         assert BOTH_FILES in laptop.shoal("up --no-start", 1)
         return

@@ -1,4 +1,4 @@
-"""Tests that a second project's failed job is only a notice, and that other failures stay problems."""
+"""Tests that the failed job of another compose file is only a notice, and that other failures stay problems."""
 
 import pytest
 

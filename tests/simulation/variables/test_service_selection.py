@@ -1,4 +1,4 @@
-"""Tests which services the commands cover: finished jobs, a second project in the stack, and a stopped data store."""
+"""Tests which services the commands cover: finished jobs, a second file in the stack, and a stopped data store."""
 
 import shutil
 import subprocess
@@ -119,37 +119,41 @@ def test_clone_knows_both_projects_and_its_missing_override_still_stops_it(shop:
 
 
 @pytest.mark.parametrize(
-    ("settings", "replaced"),
+    ("settings", "clashing"),
     [
         ("image: app, ports: ['8080:80']", "web"),
         ("image: app, x-shoal: {web: 'shop.test:80'}", "web"),
         ("image: postgres, volumes: ['rows:/elsewhere']", "db"),
         ("image: postgres, command: postgres -N 5, volumes: ['rows:/rows']", "db"),
+        ("image: pgvector/pgvector, volumes: ['rows:/rows']", "db"),
+        ("image: postgres, deploy: {mode: replicated-job}, volumes: ['rows:/rows']", ""),
+        ("image: app, volumes: ['rows:/rows']", ""),
         ("image: postgres, command: pg_dump -U postgres, volumes: ['rows:/rows']", ""),
         ("image: app, volumes: ['rows:/backup', 'socket:/run/db']", ""),
     ],
 )
-def test_second_project_replaces_only_what_it_takes_over(shop: Checkout, settings: str, replaced: str) -> None:
+def test_second_file_clashes_only_with_what_it_would_take_over(shop: Checkout, settings: str, clashing: str) -> None:
     write_second_file(shop, settings)
-    output = run(shop, "up -d -f second.yaml")
-    assert started(shop) == {*ENABLED, "extra"} - {replaced}
-    assert (f"removing services that are not in the compose files: {replaced}" in output) == bool(replaced)
+    output = shop.shoal("up -d -f second.yaml", 15 if clashing else 0)
+    assert started(shop) == (ENABLED if clashing else {*ENABLED, "extra"})
+    assert (f"`shoal service rm shop_{clashing}`" in output) == bool(clashing)
 
 
-def test_unknown_writer_gets_a_warning_and_replaces_nothing(shop: Checkout) -> None:
-    write_second_file(shop, "image: app, volumes: ['rows:/rows']")
-    assert "extra can write to the files of db" in run(shop, "up -d -f second.yaml")
-    assert "db" in started(shop)
+def test_named_deploy_of_a_renamed_data_store_clashes_with_its_orphan(shop: Checkout) -> None:
+    shop.write({"compose.yaml": APPLICATION.replace("db:", "postgres:", 1).replace("[db]", "[postgres]")})
+    assert "postgres would start a second server on the files of db" in shop.shoal("up -d postgres", 15)
+    run(shop, "up -d")
+    assert started(shop) == {"web", "postgres", "setup"}
 
 
-@pytest.mark.parametrize(("mount", "remaining"), [("socket:/backups", {"db", "extra"}), ("rows:/data", {"extra"})])
-def test_only_the_data_directory_is_taken_over(laptop: Checkout, mount: str, remaining: set[str]) -> None:
+@pytest.mark.parametrize(("mount", "code"), [("socket:/backups", 0), ("rows:/data", 15)])
+def test_only_the_data_directory_clashes(laptop: Checkout, mount: str, code: int) -> None:
     database = "{image: postgres, volumes: ['rows:/data', 'socket:/backups']}"
     laptop.write({"compose.yaml": f"services: {{db: {database}}}\nvolumes: {{rows: , socket: }}"})
     write_second_file(laptop, f"image: postgres, volumes: ['{mount}']")
     run(laptop, "up -d")
-    run(laptop, "up -d -f second.yaml")
-    assert started(laptop) == remaining
+    laptop.shoal("up -d -f second.yaml", code)
+    assert "db" in started(laptop)
 
 
 @pytest.mark.parametrize(("first", "second"), [(".", "monitoring"), ("monitoring", ".")])
@@ -179,20 +183,21 @@ def test_invalid_second_file_covers_only_its_own_services(shop: Checkout, text: 
         assert started(shop) == ENABLED
 
 
-@pytest.mark.parametrize(("operator", "remaining"), [("==", {"web", "extra"}), ("!=", {"extra"})])
-def test_host_port_is_taken_over_only_on_the_same_node(laptop: Checkout, operator: str, remaining: set[str]) -> None:
+@pytest.mark.parametrize(("has_free_node", "code"), [(True, 0), (False, 15)])
+def test_host_port_clashes_only_without_a_free_node(laptop: Checkout, has_free_node: bool, code: int) -> None:
     settings = "image: app, ports: [{target: 80, published: 8080, mode: host}]"
-    laptop.write({"compose.yaml": f"services: {{web: {{{settings}}}}}"})
-    write_second_file(laptop, f"{settings}, deploy: {{placement: {{constraints: [node.hostname{operator}other]}}}}")
+    mode = "replicated" if has_free_node else "global"
+    laptop.write({"compose.yaml": f"services: {{web: {{{settings}, deploy: {{mode: {mode}}}}}}}"})
+    write_second_file(laptop, settings)
     run(laptop, "up -d")
-    run(laptop, "up --no-start -f second.yaml")
-    assert {each.spec.name.removeprefix("shop_") for each in laptop.cluster.world.view.all(Service)} == remaining
+    assert ("needs port 8080/tcp of web" in laptop.shoal("up -d -f second.yaml", code)) != has_free_node
 
 
-def test_project_whose_file_was_deleted_is_replaced(shop: Checkout) -> None:
+def test_services_of_a_deleted_file_stay(shop: Checkout) -> None:
     run(shop, "up -d -f second.yaml")
     (shop.directory / "second.yaml").unlink()
-    assert "not in the compose files: extra" in run(shop, "up -d -y")
+    assert "leaving extra alone" in run(shop, "up -d -y")
+    assert "not in the compose files: extra" in run(shop, "up -d -y --remove-orphans")
 
 
 @pytest.mark.parametrize(("command", "remaining"), [("up -d", {"extra"}), ("down -v", set())])
@@ -251,9 +256,10 @@ def test_data_stores_on_one_volume_take_turns(laptop: Checkout) -> None:
     assert "already writes to volume rows" in laptop.shoal("compose -p green start", code=1)
 
 
-def test_stop_reports_a_named_service_that_the_files_lack(shop: Checkout) -> None:
+def test_stop_reports_a_named_orphan(shop: Checkout) -> None:
     assert "do not enable" not in run(shop, "compose stop web")
-    assert "do not enable: db" in run(shop, "compose -f second.yaml stop db")
+    shop.write({"compose.yaml": "services: {web: {image: app}}"})
+    assert "do not enable: db" in run(shop, "compose stop db")
 
 
 def test_wait_removes_only_its_own_project(shop: Checkout) -> None:

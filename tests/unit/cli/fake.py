@@ -7,6 +7,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+NO_OTHER_SERVICES = {"Orphans": [], "Others": [], "Needed": []}
+
 
 class FakeDaemon:
     """Serves `responses`, a map of "GET /path" (without the query) to raw response bytes, and records the requests in `requests`.
@@ -48,7 +50,9 @@ class FakeDaemon:
             if "transfer-encoding" in headers
             else reader.read(int(headers.get("content-length", 0)))
         )
-        if not line.endswith("/_ping"):
+        if line.endswith("/selection"):  # it changes nothing, and precedes every command with files
+            self.responses.setdefault(line, json_response(NO_OTHER_SERVICES))
+        elif not line.endswith("/_ping"):
             self.requests.append((line, body))
         response = self.responses.get(line.partition("?")[0], error_response(404, "page not found"))
         with suppress(

@@ -14,6 +14,7 @@ from cli.stack.checkout.checkout import Checkout
 from cli.stack.commit.request import build_deployment
 from cli.stack.deployed.stack import DeployedStack
 from common.composefile.load import MergedComposeFiles
+from tests.unit.cli.fake import NO_OTHER_SERVICES
 
 NODE: Any = SimpleNamespace(
     client=None,
@@ -49,7 +50,8 @@ def deployed_image(body: dict[str, Any], service: str) -> tuple[str, str | None]
 
 
 def encode(project: ComposeProject, built: dict[str, tuple[str, str]]) -> dict[str, Any]:
-    return build_deployment(Checkout(project), DeployedStack(NODE, project), built)
+    checkout = Checkout(project)
+    return build_deployment(checkout, DeployedStack(NODE, checkout), built)
 
 
 def build_and_deploy(project: ComposeProject) -> dict[str, Any]:
@@ -98,6 +100,7 @@ def test_watch_rebuild_updates_selected_consumers(
 ) -> None:
     bodies: list[dict[str, Any]] = []
     monkeypatch.setattr(session, "DeployTargetNode", lambda _: NODE)
+    monkeypatch.setattr(DeployedStack, "require_selection", lambda _: NO_OTHER_SERVICES)
     monkeypatch.setattr(session, "DeploymentMonitor", lambda *_: None)
     monkeypatch.setattr("cli.stack.pipeline.DeploymentSender.commit", lambda _, body: bodies.append(body))
     web = {"image": "app", "build": str(tmp_path), "develop": {"watch": [{"action": "rebuild", "path": str(tmp_path)}]}}
