@@ -16,11 +16,11 @@ from tests.comparison.runner import Outcome, run_steps, shrink_failure, split_st
 from tests.comparison.scripts.generate import generate_script_steps
 from tests.comparison.scripts.runner import ScriptRunner
 from tests.comparison.scripts.targets import start_script_targets
+from tests.comparison.several_files import generate_several_files_steps
 from tests.comparison.swarm.generate import generate_swarm_steps
 from tests.comparison.swarm.runner import SwarmRunner
 from tests.comparison.swarm.targets import start_swarm_targets
 from tests.comparison.targets import Target
-from tests.comparison.two_projects import generate_two_project_steps
 from tests.harness.conda import install_package
 
 
@@ -43,7 +43,7 @@ def generate_compose_steps(seed: int, length: int) -> list[str]:
     if seed % 3 == 0:
         return generate_script_steps(seed, length)
     if seed % 3 == 1:
-        return generate_two_project_steps(seed, length)
+        return generate_several_files_steps(seed, length)
     return generate_steps(seed, length)
 
 

@@ -25,9 +25,12 @@ class Command:
     volumes: set[str] = field(default_factory=set)  # the named volumes that the files give the selected services
     active: set[str] = field(default_factory=set)  # the services of the active profiles
     deploys: dict[str, Deploy] = field(default_factory=dict)  # what the command would deploy each service from
-    files: set[str] = field(default_factory=set)  # the files that it reads, see `identify_file`
-    declarations: dict[str, set[str]] = field(default_factory=dict)  # the services of each existing file, read or not
+    declarations: dict[str, set[str]] = field(default_factory=dict)  # of each file that it reads, see `identify_file`
     ignores_files: bool = False  # -p without -f selects everything that is deployed
+
+    @property
+    def files(self) -> set[str]:
+        return set(self.declarations)
 
     @property
     def is_start_without_files(self) -> bool:
@@ -84,15 +87,15 @@ def parse_command(project: Project, arguments: Sequence[str]) -> Command:
 
     command = Command(name, verb, flags, qualify(named), qualify(services), qualify(selected), qualify(dependencies))
     command.active = qualify(active)
-    command.files = set(map(identify_file, files))
-    command.declarations = {identify_file(file): qualify(keys) for file, keys in contents.items()}
     command.ignores_files = bool(options["-p"]) and not options["-f"] and verb in _VERBS_WITHOUT_FILES
+    command.declarations = {identify_file(file): qualify(contents[file]) for file in files}
+    if not options["-f"]:  # also if the override file is missing
+        command.declarations[OVERRIDE_FILE] = qualify(project.list_overridden())
 
-    rendered = project.render()
+    rendered = project.render_without_includes()
     documents = tuple(rendered[file] for file in options["-f"] or (*files, OVERRIDE_FILE) if file in rendered)
+    sources = frozenset(map(identify_file, files))
     for key, service in definitions:
-        declaring_files = [file for file in files if key in contents[file]]
-        sources = frozenset(map(identify_file, (files[0], *declaring_files)))
         has_password = any(each.has_password for other, each in definitions if other == key)
         command.deploys[f"{name}_{key}"] = Deploy(sources, documents, rendered.get(".env", ""), has_password)
         if key in selected:

@@ -9,21 +9,10 @@ from tests.comparison.project import DEFAULT_NAMES, MAIN_FILE
 class Deploy:
     """The last deploy of one service."""
 
-    files: frozenset[str]  # the command's first file and those that declared it, see `identify_file`
+    files: frozenset[str]  # those that were deployed together, see `identify_file`
     documents: tuple[str, ...] = ()  # the content of all compose files that the command read
     env_file: str = ""
     has_password: bool = False
-
-
-@dataclass
-class Revision:
-    """A state of a stack to which a rollback can return."""
-
-    number: int
-    deploys: dict[str, Deploy]
-    enabled: set[str]
-    password: str
-    has_only_changed_password: bool
 
 
 def identify_file(name: str) -> str:

@@ -1,15 +1,14 @@
 """The accepted differences from Docker Compose and Swarm, each with its sentence in the manual.
 
-`limits` overrides this table: no difference can excuse lost data, a silent stop, or most stops in a strict stack.
+`limits` overrides this table: no difference can excuse lost data, a silent stop, or the stop of another file's service.
 """
 
 from collections.abc import Callable
 from typing import NamedTuple
 
 from tests.comparison.history import NodeHistory
-from tests.comparison.limits import is_inexcusable, is_protected_stop, is_reset_without_files
+from tests.comparison.limits import is_inexcusable, is_reset_without_files
 from tests.comparison.mismatches import Check
-from tests.comparison.ownership import is_in_other_project, is_orphan
 from tests.comparison.ports import find_port_holders, find_rejected_ports
 from tests.comparison.project import RESTORE_JOB
 
@@ -26,26 +25,23 @@ class Difference(NamedTuple):
 def _is_also_covered(service: str, node: NodeHistory) -> bool:
     """Return whether a command without names covers the service, although Compose does not select it."""
     command = node.command
-    if command.named or service in command.selected or not command.is_in_project(service):
-        return False
-    return not is_in_other_project(service, node)
-
-
-def _has_warned_if_needed(service: str, node: NodeHistory) -> bool:
-    """A script that stops what a strict stack would keep must learn of that setting."""
-    return not is_protected_stop(service, node) or "strict" in node.result.output
+    return not command.named and service not in command.selected and node.is_covered(service)
 
 
 def orphan_is_removed(check: Check, node: NodeHistory) -> bool:
     is_removed = check.shoal == "absent" and node.command.verb == "up" and not node.is_development
-    return is_removed and is_orphan(check.service, node) and _is_also_covered(check.service, node)
+    return is_removed and node.is_orphan(check.service) and not node.command.named
 
 
-def service_of_linked_file_is_removed(check: Check, node: NodeHistory) -> bool:
-    is_removed = check.shoal == "absent" and node.command.verb == "up" and not node.is_development
-    if not is_removed or not node.command.is_undeclared(check.service) or is_orphan(check.service, node):
-        return False
-    return _is_also_covered(check.service, node) and _has_warned_if_needed(check.service, node)
+def needed_service_is_spared(check: Check, node: NodeHistory) -> bool:
+    needed = node.list_needed_services()
+    if check.aspect == "state":
+        return check.service in needed and check.shoal == node.before.describe_state(check.service)
+
+    token = node.tokens[check.token]
+    if check.aspect == "visible data":
+        return token.was_spared and _sees_own_anonymous_volume(check, node)
+    return bool(check.shoal) and not needed.isdisjoint(node.list_volume_users(token.source))
 
 
 def stop_covers_unselected_service(check: Check, node: NodeHistory) -> bool:
@@ -55,7 +51,7 @@ def stop_covers_unselected_service(check: Check, node: NodeHistory) -> bool:
     results = {"down": "absent", "rm": "absent", "stop": "stopped", "kill": "stopped"}
     if check.shoal != results.get(command.verb):
         return False
-    return _is_also_covered(check.service, node) and _has_warned_if_needed(check.service, node)
+    return _is_also_covered(check.service, node)
 
 
 def start_covers_unselected_service(check: Check, node: NodeHistory) -> bool:
@@ -109,21 +105,14 @@ def port_is_taken_over(check: Check, node: NodeHistory) -> bool:
     if node.result.code or not holders or not holders.isdisjoint(node.now.running):
         return False
     if check.service in holders:
-        return node.command.verb == "up" and not node.command.named and _has_warned_if_needed(check.service, node)
+        return node.command.verb == "up" and not node.command.named and node.is_orphan(check.service)
     return check.aspect == "exit code" or check.service in node.command.selected | node.command.dependencies
-
-
-def stopped_port_holder_is_replaced(check: Check, node: NodeHistory) -> bool:
-    command = node.command
-    if command.verb != "up" or command.named or not command.is_undeclared(check.service):
-        return False
-    published = {port for service in command.selected for port in node.now.ports.get(service, ())}
-    has_lost_port = not published.isdisjoint(node.before.ports.get(check.service, ()))
-    return has_lost_port and check.shoal == "absent" and check.service not in node.before.running
 
 
 def orphan_can_be_named(check: Check, node: NodeHistory) -> bool:
     orphans = (node.command.named & node.before.services) - node.command.defined
+    if node.command.verb != "logs":
+        orphans = set(filter(node.is_orphan, orphans))
     if not orphans or node.command.verb == "up" or node.result.code:
         return False
     return check.aspect == "exit code" or check.service in orphans
@@ -131,7 +120,7 @@ def orphan_can_be_named(check: Check, node: NodeHistory) -> bool:
 
 def dependent_is_removed(check: Check, node: NodeHistory) -> bool:
     is_dependent = not node.command.named.isdisjoint(node.before.dependencies.get(check.service, ()))
-    return node.command.verb == "down" and check.shoal == "absent" and is_dependent
+    return node.command.verb == "down" and check.shoal == "absent" and is_dependent and node.is_covered(check.service)
 
 
 def dependency_is_not_started(check: Check, node: NodeHistory) -> bool:
@@ -257,14 +246,13 @@ def volume_that_service_does_not_use_is_kept(check: Check, node: NodeHistory) ->
     return node.list_volume_users(token.source) != node.command.named
 
 
-def volume_of_other_project_is_kept(check: Check, node: NodeHistory) -> bool:
-    """Compose removes the other project's service as an orphan, and can then delete a volume that both projects mount."""
+def volume_of_other_file_is_kept(check: Check, node: NodeHistory) -> bool:
+    """Compose removes the other file's service as an orphan, and can then delete a volume that both files mount."""
     command = node.command
     if not check.shoal or command.verb != "down" or "--remove-orphans" not in command.flags:
         return False
-    declared = set().union(*command.declarations.values())
-    users = node.docker_before.volume_users[node.tokens[check.token].source] & node.before.services
-    return any(map(command.is_undeclared, users & declared))
+    users = node.docker_before.volume_users[node.tokens[check.token].source]
+    return not users.isdisjoint(node.list_uncovered_services())
 
 
 def attached_volume_is_deleted(check: Check, node: NodeHistory) -> bool:
@@ -423,13 +411,13 @@ DIFFERENCES = (
         is_swarm=True,
     ),
     Difference(
-        orphan_is_removed, ("state",), "stacks.md", "Services that are not in the file are removed", diverges=True
+        orphan_is_removed, ("state",), "service-selection.md", "| An orphan | Removed and named |", diverges=True
     ),
     Difference(
-        service_of_linked_file_is_removed,
-        ("state",),
+        needed_service_is_spared,
+        ("state", "stored data", "visible data"),
         "service-selection.md",
-        "In any other stack, a script gets a warning, and the service is removed.",
+        "spare what a service of another file depends on",
         diverges=True,
     ),
     Difference(
@@ -443,7 +431,7 @@ DIFFERENCES = (
         start_covers_unselected_service,
         ("state",),
         "service-selection.md",
-        "A stopped service that has a restart policy starts, and so does one that was running when a `stop`",
+        "Any other stopped service starts",
         diverges=True,
     ),
     Difference(
@@ -454,20 +442,13 @@ DIFFERENCES = (
         diverges=True,
     ),
     Difference(apply_skips_job, ("intact data",), "variables.md", "Applying does not start a stopped service"),
-    Difference(
-        stopped_port_holder_is_replaced,
-        ("state",),
-        "service-selection.md",
-        "`up` replaces a service whose published port or route it takes over",
-        diverges=True,
-    ),
     Difference(port_clash_changes_nothing, ("exit code", "state"), "stacks.md", "because a port is in use"),
     Difference(stopped_service_keeps_port, ("exit code", "state"), "development.md", "It keeps its published ports."),
     Difference(
         port_is_taken_over,
         ("exit code", "state"),
         "service-selection.md",
-        "`up` replaces a service whose published port or route it takes over",
+        "if it needs the port or route of a service that stays",
     ),
     Difference(
         orphan_can_be_named,
@@ -570,10 +551,10 @@ DIFFERENCES = (
         "It keeps volumes that another stack created.",
     ),
     Difference(
-        volume_of_other_project_is_kept,
+        volume_of_other_file_is_kept,
         ("stored data",),
         "service-selection.md",
-        "`--remove-orphans` removes the other project's services, but never its volumes.",
+        "`--remove-orphans` removes those too, but never their volumes.",
     ),
     Difference(
         volume_that_service_does_not_use_is_kept,

@@ -94,7 +94,7 @@ OPTIONS = {
     "-p @": 2,
     "-p @ -f compose.yaml": 1,
 }
-NEIGHBORS = {f"-f {SECOND_FILE}": 4, "-p @_ci": 1, "-p @_ci -f compose.yaml": 1}  # other projects in the same directory
+NEIGHBORS = {f"-f {SECOND_FILE}": 4, "-p @_ci": 1, "-p @_ci -f compose.yaml": 1}  # in the same directory
 CLEANUPS = {"prune": 3, "prune -a": 1, "volume rm {removable_volume}": 2}
 AFTER_RESTORE = {"restart": 3, "start": 2, "stop": 1, "down -v": 1, "up -d": 1}
 

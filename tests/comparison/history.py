@@ -1,10 +1,12 @@
 """Records the facts about one node on which accepted differences depend."""
 
+from copy import deepcopy
 from dataclasses import dataclass, field
 
 from tests.comparison.command import Command
 from tests.comparison.containers import ContainerView
-from tests.comparison.deploys import Deploy, Revision
+from tests.comparison.coverage import FileRecord, find_needed_services, is_orphan
+from tests.comparison.deploys import Deploy
 from tests.comparison.mismatches import Check
 from tests.comparison.targets import Observation, Result
 
@@ -18,6 +20,7 @@ class Token:
     source: str  # see ContainerView.describe_source
     later_commands: list[Command] = field(default_factory=list)  # the successful ones of its project
     is_discarded: bool = False  # its service was removed with -v while it had the token
+    was_spared: bool = False  # Docker removed its service, which the node kept for a service of another file
     has_outlived_service: bool = False  # the node removed the service while Docker kept it
 
     @property
@@ -34,11 +37,21 @@ class Token:
 
 
 @dataclass
+class Revision:
+    """A state of a stack to which a rollback can return."""
+
+    number: int
+    deploys: dict[str, Deploy]
+    records: dict[str, FileRecord]
+    enabled: set[str]
+    password: str
+    has_only_changed_password: bool
+
+
+@dataclass
 class NodeHistory:
     name: str
     tokens: dict[str, Token] = field(default_factory=dict)  # those written both on Docker and on this node
-
-    is_strict: bool = False
 
     # The current step
     command: Command = field(default_factory=Command)
@@ -57,10 +70,9 @@ class NodeHistory:
     diverged: dict[str, str] = field(default_factory=dict)  # the difference that affects a service until its next `up`
     spared: dict[str, str] = field(default_factory=dict)  # the difference that ran a service while Swarm could not
     deploys: dict[str, Deploy] = field(default_factory=dict)  # of the existing services
+    records: dict[str, FileRecord] = field(default_factory=dict)  # likewise
     revisions: dict[str, list[Revision]] = field(default_factory=dict)  # by stack, ending with the current one
-    enabled: set[str] = field(
-        default_factory=set
-    )  # the services that the last deploy of their project may have enabled
+    enabled: set[str] = field(default_factory=set)  # the services that their files' last deploy may have enabled
     just_enabled: set[str] = field(default_factory=set)  # those of their stack's last deploy, if it named no services
     suspended: set[str] = field(default_factory=set)  # the services that a command without names stopped as they ran
 
@@ -82,8 +94,11 @@ class NodeHistory:
         self.docker_result = docker_result
         self.result = result
         is_skipped = command.verb == "down" and bool(command.named) and command.named.isdisjoint(self.before.services)
+        needed = self.list_needed_services()
         for name, token in self.tokens.items():
-            if result.code == 0 and not is_skipped and command.is_in_project(token.service):
+            if token.service in needed:
+                token.was_spared |= command.verb in ("down", "rm") and self.was_attached(name)
+            elif result.code == 0 and not is_skipped and command.is_in_project(token.service):
                 token.later_commands.append(command)
                 token.is_discarded |= (
                     "-v" in command.flags
@@ -94,6 +109,7 @@ class NodeHistory:
 
     def end_step(self, mismatches: dict[Check, str]) -> None:
         self._record_deploys()
+        self._record_files()
         self._record_enabled()
         self._record_stops()
         self.before = self.now
@@ -124,6 +140,15 @@ class NodeHistory:
         self.deploys |= {service: deploy for service, deploy in command.deploys.items() if service in deployed}
         self.deploys = {service: deploy for service, deploy in self.deploys.items() if service in self.now.services}
 
+    def _record_files(self) -> None:
+        command = self.command
+        added = self.now.services - self.before.services
+        self.records = {service: self.records.get(service, FileRecord()) for service in self.now.services}
+        is_deploy = command.verb in ("up", "run") and (self.result.code == 0 or bool(added))
+        if is_deploy:
+            for service in filter(command.is_in_project, self.records):
+                self.records[service].update(service, command)
+
     def _record_enabled(self) -> None:
         command = self.command
         if command.verb not in ("up", "run", "rollback"):
@@ -146,17 +171,31 @@ class NodeHistory:
         command = self.command
         known = self.revisions.get(command.project, [])
         deploys = {service: deploy for service, deploy in self.deploys.items() if command.is_in_project(service)}
+        records = {service: deepcopy(self.records[service]) for service in deploys}
         if known and known[-1].number == number:
+            known[-1].records |= records
             known[-1].deploys |= deploys
             known[-1].enabled |= self.enabled & deploys.keys()
             return
 
         earlier = [revision for revision in known if revision.number < number]
         is_new_password = command.verb in ("apply", "rollback") and bool(known) and known[-1].password != password
-        current = (
-            [Revision(number, deploys, self.enabled & deploys.keys(), password, is_new_password)] if number else []
-        )
-        self.revisions[command.project] = earlier + current
+        current = Revision(number, deploys, records, self.enabled & deploys.keys(), password, is_new_password)
+        self.revisions[command.project] = [*earlier, current] if number else earlier
+
+    def is_orphan(self, service: str) -> bool:
+        return is_orphan(service, self.command, self.records.get(service, FileRecord()))
+
+    def is_covered(self, service: str) -> bool:
+        return service in self.command.defined or self.is_orphan(service)
+
+    def list_uncovered_services(self) -> set[str]:
+        """Return the stack's services that belong to other files than the command's."""
+        services = filter(self.command.is_in_project, self.before.services)
+        return {service for service in services if not self.is_covered(service)}
+
+    def list_needed_services(self) -> set[str]:
+        return find_needed_services(self.command, self.list_uncovered_services(), self.before)
 
     def has_deployed(self, service: str) -> bool:
         """Return whether this step is a successful `up` or rollback that includes the service."""

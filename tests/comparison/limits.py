@@ -3,27 +3,29 @@
 import re
 
 from tests.comparison.command import split_service_name
+from tests.comparison.coverage import is_inactive
 from tests.comparison.history import NodeHistory, Token
 from tests.comparison.mismatches import Check
-from tests.comparison.ownership import is_inactive, is_orphan
 
 
 def is_inexcusable(check: Check, node: NodeHistory) -> bool:
-    """Return whether a mismatch shows that this step lost data that Compose keeps, or stopped a service that it had to keep."""
+    """Return whether this step broke a promise, lost data that Compose keeps, or stopped a service that it had to keep."""
+    if check.is_promise:
+        return True
     if check.aspect == "intact data":
         return not check.shoal
     if check.aspect == "stored data":
         return not check.shoal and not _is_deleted_on_request(check.token, node)
-    if check.aspect == "state" and node.is_strict and is_protected_stop(check.service, node):
+    if check.aspect == "state" and is_forbidden_stop(check.service, node):
         return True
     if check.aspect == "state":
-        return _has_stopped(check, node) and not _is_named_in_output(check.service, node)
+        return _has_stopped(check, node) and not is_named_in_output(check.service, node)
     return False
 
 
-def is_protected_stop(service: str, node: NodeHistory) -> bool:
-    """Return whether this step stopped a service that Compose keeps running, and that a strict stack must keep too."""
-    return node.has_stopped(service) and not is_orphan(service, node) and not is_inactive(service, node)
+def is_forbidden_stop(service: str, node: NodeHistory) -> bool:
+    """Return whether this step stopped a service that Compose keeps running, and that is neither orphaned nor inactive."""
+    return node.has_stopped(service) and not node.is_orphan(service) and not is_inactive(service, node.command)
 
 
 def _is_deleted_on_request(name: str, node: NodeHistory) -> bool:
@@ -49,7 +51,7 @@ def _has_stopped(check: Check, node: NodeHistory) -> bool:
     return check.service in node.before.services - node.now.services or node.has_stopped(check.service)
 
 
-def _is_named_in_output(service: str, node: NodeHistory) -> bool:
+def is_named_in_output(service: str, node: NodeHistory) -> bool:
     _, key = split_service_name(service)
     words = re.findall(r"[\w-]+", node.result.output)
     return service in words or key in words

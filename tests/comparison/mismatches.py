@@ -20,10 +20,12 @@ class Check:
     service: str = ""
     token: str = ""
     is_one_off: bool = False
+    is_promise: bool = False  # `docker` is what the manual promises
 
     def __str__(self) -> str:
         subject = " ".join(filter(None, (self.aspect, self.service, self.token)))
-        return f"{subject}: {self.docker!r} with Docker, {self.shoal!r} with Shoal"
+        source = "in the manual" if self.is_promise else "with Docker"
+        return f"{subject}: {self.docker!r} {source}, {self.shoal!r} with Shoal"
 
 
 def compare_results(docker: Result, shoal: Result, service: str) -> Iterator[Check]:

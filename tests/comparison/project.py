@@ -16,10 +16,12 @@ SHARING_KEYS = ("network_mode", "ipc", "pid", "volumes_from")
 MAIN_FILE = "compose.yaml"  # in a step, this name and SECOND_FILE stand for the file's current name
 OVERRIDE_FILE = "compose.override.yaml"
 TEST_FILE = "compose.test.yaml"  # works alone, and on top of compose.yaml
-SECOND_FILE = "compose.monitoring.yaml"  # a second project: at first, it shares no service with the other files
+SECOND_FILE = "compose.monitoring.yaml"  # at first, it shares no service with the other files
+RESTORE_FILE = "restore.yaml"
+INCLUDED_FILE = "common.yaml"  # the main, second and restore files include it while it has services
 DEFAULT_NAMES = (MAIN_FILE, "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 SECOND_NAMES = (SECOND_FILE, "monitoring.yaml")
-SECRET_KEY = "password"  # both projects use this key, for different files
+SECRET_KEY = "password"  # the main and second files use this key, for different files
 PASSWORD = "PASSWORD"  # the stored variable
 PORTS_PER_PROJECT = 10
 RESTORE_JOB = "seed"  # overwrites the data in its volume, and exits
@@ -85,7 +87,16 @@ class Service:
         return f"{source}:{target}"
 
 
-_REVERTED_FIELDS = ("services", "second_services", "file_names", "volumes", "files", "_overrides")
+_REVERTED_FIELDS = (
+    "services",
+    "second_services",
+    "restore_services",
+    "included",
+    "file_names",
+    "volumes",
+    "files",
+    "_overrides",
+)
 TEST_SERVICES = {"web": Service("plain", {"/state": "scratch"}, value="test")}
 _SECRET_FILES = {"main.secret": "of the application", "second.secret": "of the monitoring"}
 
@@ -97,7 +108,9 @@ class Project:
         self.name = f"{prefix}-{name}"
         self.services = {"web": Service("plain"), "db": Service("store")}
         self.second_services = {"monitor": Service("store", {"/state": "metrics"}, value="second")}
-        self.file_names = {MAIN_FILE: MAIN_FILE, SECOND_FILE: SECOND_FILE, TEST_FILE: TEST_FILE}
+        self.restore_services: dict[str, Service] = {}
+        self.included: set[str] = set()  # the keys of `services` that are written to INCLUDED_FILE
+        self.file_names = {file: file for file in (MAIN_FILE, SECOND_FILE, TEST_FILE, RESTORE_FILE)}
         self.volumes: set[str] = set()
         self.files = {"conf/base": "0"}
         self._is_internal = False
@@ -112,26 +125,57 @@ class Project:
             self._history.append(deepcopy({field: getattr(self, field) for field in _REVERTED_FIELDS}))
         getattr(self, f"edit_{name.replace('-', '_')}")(*arguments)
 
-        _make_valid(self.services)
-        _make_valid(self.second_services)
+        self.included &= self.services.keys()
+        for service in self._list_included().values():
+            service.has_secret = False  # the including files give its key different contents
+        for key in self.included:
+            self.second_services.pop(key, None)
+            self.restore_services.pop(key, None)
+
+        _make_valid(self._list_included())
+        for services in (self.services, self.second_services, self.restore_services):
+            _make_valid(self._list_included() | services)
         for service in self.services.values():
             self.volumes.update(service.list_named_volumes())
 
+    def _list_included(self) -> dict[str, Service]:
+        return {key: self.services[key] for key in sorted(self.included)}
+
     def list_compose_files(self) -> dict[str, dict[str, Service]]:
-        """Return the services of each file, by its current name. The second file is deleted while it has none."""
-        contents = {MAIN_FILE: self.services, TEST_FILE: TEST_SERVICES, SECOND_FILE: self.second_services}
-        return {self.file_names[file]: services for file, services in contents.items() if services}
+        """Return the services of each file, by its current name. A file is deleted while it has none of its own."""
+        contents = {self.file_names[MAIN_FILE]: self.services, TEST_FILE: TEST_SERVICES}
+        for file, services in ((SECOND_FILE, self.second_services), (RESTORE_FILE, self.restore_services)):
+            if services:
+                contents[self.file_names[file]] = self._list_included() | services
+        return contents
+
+    def list_overridden(self) -> list[str]:
+        return sorted(self._overrides.keys() & self.services.keys())
 
     def render(self) -> dict[str, str]:
         """Return the content of each file."""
+        files = self.render_without_includes()
+        if not self.included:
+            return files
+
+        included = self._list_included()
+        files[INCLUDED_FILE] = self._render_file(included, _list_named_volumes(included), "")
+        for file in self.list_compose_files().keys() - {TEST_FILE}:
+            document = json.loads(files[file])
+            for key in included:
+                del document["services"][key]
+            files[file] = json.dumps({"include": [INCLUDED_FILE], **document}, indent=2)
+        return files
+
+    def render_without_includes(self) -> dict[str, str]:
+        """Return equivalent files, which contain the included services themselves."""
         files = self.files | _SECRET_FILES
-        files[self.file_names[MAIN_FILE]] = self._render_file(self.services, self.volumes, "main.secret")
-        files[TEST_FILE] = self._render_file(TEST_SERVICES, {"scratch"}, "main.secret")
-        if self.second_services:
-            volumes = {name for service in self.second_services.values() for name in service.list_named_volumes()}
-            files[self.file_names[SECOND_FILE]] = self._render_file(self.second_services, volumes, "second.secret")
-        overridden = sorted(self._overrides.keys() & self.services.keys())
-        if overridden:
+        for file, services in self.list_compose_files().items():
+            volumes = self.volumes if file in DEFAULT_NAMES else _list_named_volumes(services)
+            files[file] = self._render_file(
+                services, volumes, "second.secret" if file in SECOND_NAMES else "main.secret"
+            )
+        if overridden := self.list_overridden():
             services = {name: {"environment": {"VALUE": self._overrides[name]}} for name in overridden}
             files[OVERRIDE_FILE] = json.dumps({"services": services})
         return files
@@ -173,7 +217,19 @@ class Project:
 
     def edit_seed(self, volume: str, profile: str = "") -> None:
         self.second_services.pop(RESTORE_JOB, None)
+        self.restore_services.clear()
         self.services[RESTORE_JOB] = Service("plain", {"/data": volume}, profile=profile, command=RESTORE_COMMAND)
+
+    def edit_restore_file(self, dependency: str = "") -> None:
+        """Move the job to the restore file, which then also declares the main file's service `dependency`."""
+        job = self.services.pop(RESTORE_JOB, None)
+        if job is None:
+            return
+
+        job.dependency = dependency
+        self.restore_services = {RESTORE_JOB: job}
+        if dependency in self.services:
+            self.restore_services[dependency] = deepcopy(self.services[dependency])
 
     def edit_drop(self, name: str) -> None:
         if name in self.services and self.services.keys() - {name, RESTORE_JOB}:
@@ -204,6 +260,10 @@ class Project:
         if name in self.services or name in self.second_services:
             self.second_services[name] = deepcopy(self._find(name))
             self.services[name] = deepcopy(self._find(name))
+
+    def edit_include(self, name: str) -> None:
+        """Move a service of the main file to the included file, or back."""
+        self.included ^= {name}
 
     def edit_drop_second(self, name: str) -> None:
         self.second_services.pop(name, None)
@@ -300,6 +360,14 @@ def _make_valid(services: dict[str, Service]) -> None:
         if service.port in ports:
             service.port = 0
         ports.add(service.port)
+
+
+def _list_named_volumes(services: dict[str, Service]) -> set[str]:
+    return {name for service in services.values() for name in service.list_named_volumes()}
+
+
+def is_restore_job(service: str) -> bool:
+    return service.endswith(f"_{RESTORE_JOB}")
 
 
 def is_named_volume(source: str) -> bool:

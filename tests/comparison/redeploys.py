@@ -6,9 +6,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.comparison.command import split_service_name
+from tests.comparison.coverage import FileRecord
 from tests.comparison.deploys import Deploy
 from tests.comparison.history import NodeHistory
-from tests.comparison.ownership import has_running_project, list_main_project
+from tests.comparison.jobs import is_job_due
 from tests.comparison.project import RESTORE_JOB
 
 
@@ -19,6 +20,7 @@ class Redeploy:
     started: set[str]  # the other services of `deploys` only get a container
     removed: set[str] = field(default_factory=set)
     enabled: set[str] = field(default_factory=set)
+    records: dict[str, FileRecord] = field(default_factory=dict)  # those that a rollback restores
 
 
 def plan_apply(node: NodeHistory, stack: str, password: str) -> Redeploy | None:
@@ -48,14 +50,9 @@ def plan_rollback(node: NodeHistory, stack: str, distance: int, password: str) -
     elif target.password and not password:
         return None  # the services would get a value that is not stored
     restored = target.deploys.keys()
-    return Redeploy(password, target.deploys, restored - {job}, current.keys() - restored, target.enabled)
-
-
-def is_job_due(job: str, node: NodeHistory) -> bool:
-    """Return whether a command without files may run the finished job again."""
-    if job not in node.enabled:
-        return False
-    return bool(list_main_project(job, node)) or has_running_project(job, node)
+    return Redeploy(
+        password, target.deploys, restored - {job}, current.keys() - restored, target.enabled, target.records
+    )
 
 
 def _list_deploys(node: NodeHistory, stack: str) -> dict[str, Deploy]:

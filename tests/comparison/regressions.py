@@ -24,16 +24,28 @@ SELECTION_ERRORS = {  # with the aspect that differed
 GUESSING_RELEASE = "7591a1625"  # 0.7.0
 _SECOND_UP = "compose -f compose.monitoring.yaml up -d"
 _JOB = "edit mount db /data data; edit seed data tools"
-SECOND_PROJECT_ERRORS = {  # with the aspect that differed
+SECOND_FILE_ERRORS = {  # with the aspect that differed
     f"compose up -d; write; edit split web; {_SECOND_UP}": "state",
     f"edit rename-main docker-compose.yml; compose up -d; write; edit rename-main compose.yaml; {_SECOND_UP}": "state",
-    f"strict; edit copy web; compose up -d; write; compose -f compose.monitoring.yaml down; {_SECOND_UP}": "state",
+    f"edit copy web; compose up -d; write; compose -f compose.monitoring.yaml down; {_SECOND_UP}": "state",
     f"{_JOB}; edit password seed; compose up -d seed; compose up -d; write; apply": "intact data",
     "edit mount db /data data; edit seed data; edit split seed; edit drop-second monitor; "
     f"{_SECOND_UP}; compose up -d; write; compose -p @ restart": "job that is not due",
     "edit profile db debug; compose --profile debug up -d; write; compose stop db; compose restart": "state",
-    f"strict; edit publish web 0; edit publish monitor 0; compose up -d; write; {_SECOND_UP}": "state",
+    f"edit publish web 0; edit publish monitor 0; compose up -d; write; {_SECOND_UP}": "state",
     f"edit secret web; edit secret monitor; compose up -d; write; {_SECOND_UP}; edit env web 1; compose up -d; "
     "rollback": "secrets",
     f"{_JOB}; compose --profile tools up -d; write; edit reader db; compose up -d; compose down -v": "stored data",
+}
+
+LINKING_RELEASE = "ead2a403c"  # 0.8.0
+_BOTH_UP = f"compose up -d; {_SECOND_UP}; write"
+_SECOND = "compose -f compose.monitoring.yaml"
+COVERAGE_ERRORS = {  # with the aspect that differed
+    f"edit copy web; compose up -d; write; {_SECOND_UP}": "state",
+    f"edit include db; compose up -d; write; {_SECOND_UP}": "state",
+    f"edit publish web 0; edit publish monitor 0; compose up -d; write; {_SECOND_UP}": "state",
+    "edit drop web; compose -f compose.yaml -f compose.test.yaml up -d; write; compose up -d": "state",
+    "edit mount db /data data; edit seed data; edit restore-file db; edit drop web; compose up -d; "
+    "compose -f restore.yaml up -d; write; compose -p @ start": "job of a restore file",
 }

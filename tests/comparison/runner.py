@@ -6,19 +6,20 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import partial
 
 from examples.lab.processes import load_factor
 from tests.comparison.command import Command, parse_command, split_service_name
+from tests.comparison.coverage import STOPPING_VERBS
 from tests.comparison.differences import DIFFERENCES_BY_NAME, find_difference
 from tests.comparison.history import NodeHistory, Token
-from tests.comparison.limits import is_protected_stop
 from tests.comparison.mismatches import Check, compare_observations, compare_results
-from tests.comparison.ownership import is_in_other_project
 from tests.comparison.ports import find_port_holders, find_rejected_ports
-from tests.comparison.project import DATA_PATHS, PASSWORD, RESTORE_JOB, SECOND_FILE, Project
-from tests.comparison.redeploys import Redeploy, is_job_due, plan_apply, plan_rollback, prepare_compose_commands
+from tests.comparison.project import DATA_PATHS, PASSWORD, RESTORE_FILE, SECOND_FILE, Project
+from tests.comparison.promises import check_promises
+from tests.comparison.redeploys import Redeploy, plan_apply, plan_rollback, prepare_compose_commands
 from tests.comparison.targets import Observation, Result, Target
 from tests.harness.shrink import shrink
 from tests.harness.wait import until
@@ -81,6 +82,7 @@ class SequenceRunner:
         self._prefix = f"s{os.urandom(3).hex()}"
         self._projects = [self.project_type(self._prefix, name) for name in self.project_names]  # the first is selected
         self._stacks: set[str] = set()
+        self._is_strict = False
         self._strict_stacks: set[str] = set()
         self._passwords: dict[str, str] = {}  # by stack
         self._expected = Observation()
@@ -136,21 +138,19 @@ class SequenceRunner:
         """Do nothing, except that other nodes leave the sequence."""
 
     def do_strict(self) -> None:
-        """Make each stack strict before its next command."""
+        """Make each stack strict before its next command, which must not change what commands cover."""
         self._counts["step: strict"] += 1
-        for node in self._nodes.values():
-            node.is_strict = True
+        self._is_strict = True
 
     def _use_stack(self, stack: str) -> None:
         self._stacks.add(stack)
-        strict_targets = [target for target, node in self._nodes.items() if node.is_strict]
-        if not strict_targets or stack in self._strict_stacks:
+        if not self._is_strict or stack in self._strict_stacks:
             return
 
         self._strict_stacks.add(stack)
-        for target in strict_targets:
+        for target in self._nodes:
             result = target.run(".", ["stack", "strict", "on", stack])
-            assert result.code == 0 or target.is_release, result.output  # a release without it must fail the limit
+            assert result.code == 0 or target.is_release, result.output  # an old release lacks the command
 
     def do_switch(self) -> None:
         self._counts["step: switch"] += 1
@@ -241,14 +241,16 @@ class SequenceRunner:
     def do_compose(self, *words: str) -> None:
         """Run a command, in which @ stands for the project's default name."""
         project = self._projects[0]
-        if SECOND_FILE in words and not project.second_services:
+        files = {project.file_names[word] for word in words if word in project.file_names}
+        if not files <= project.list_compose_files().keys():
             self._counts["skipped: compose with a deleted file"] += 1
             return
 
         arguments = [project.file_names.get(word, word).replace("@", project.name) for word in words]
         command = parse_command(project, arguments)
         self._use_stack(command.project)
-        self._counts.update(f"option: {word}" for word in words if word in ("-p", SECOND_FILE))
+        self._counts.update(f"option: {word}" for word in words if word in ("-p", SECOND_FILE, RESTORE_FILE))
+        self._counts["option: a project with an include"] += bool(project.included)
         self._counts[f"step: compose {command.describe_kind()}"] += 1
         with ThreadPoolExecutor() as pool:
             expected, *results = pool.map(partial(self._run_command, arguments, stack=command.project), self._targets)
@@ -322,6 +324,7 @@ class SequenceRunner:
         command = Command(stack, verb, defined=services, selected=services, active=plan.enabled, deploys=plan.deploys)
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, Result(), result.result())
+            node.records |= deepcopy(plan.records)
 
     def _runs_removed_service(self, command: Command) -> bool:
         """Return whether Docker runs a service of the project that an accepted difference has removed from a node."""
@@ -383,20 +386,18 @@ class SequenceRunner:
         node.end_step(mismatches)
 
     def _count_stops(self, node: NodeHistory) -> None:
-        """Count how often the limit of strict stacks has mattered."""
+        """Count how often the limit on stops has mattered."""
         command = node.command
-        if node.is_swarm or command.verb not in ("up", "down", "stop", "kill", "rm"):
+        if node.is_swarm or command.verb not in ("up", *STOPPING_VERBS):
             return
 
-        mode = "strict" if node.is_strict else "not strict"
         for service in filter(command.is_in_project, node.before.running.keys() & node.docker_now.running.keys()):
-            if is_protected_stop(service, node):
-                self._counts[f"limit, {mode}: stopped a service that strict keeps"] += 1
-            elif node.has_stopped(service):
-                self._counts[f"limit, {mode}: stopped an orphan or inactive service"] += 1
-            elif command.is_undeclared(service) and not command.named:
-                kind = "another project" if is_in_other_project(service, node) else "a linked file or an orphan"
-                self._counts[f"limit, {mode}: kept a service of {kind}"] += 1
+            if node.has_stopped(service):
+                self._counts["limit: stopped an orphan or inactive service"] += 1
+            elif not node.is_covered(service) and not command.named:
+                is_shared = not command.files.isdisjoint(node.records[service].declaring)
+                kind = "that was deleted from only one of its files" if is_shared else "of another file"
+                self._counts[f"limit: kept a service {kind}"] += 1
 
     def _settle_timeout(self, node: NodeHistory) -> float:
         return SETTLE_TIMEOUT * load_factor()
@@ -408,7 +409,8 @@ class SequenceRunner:
         if _has_port_clash(node):
             return [check for check in checks if check.aspect in ("exit code", "state")]
 
-        checks += _check_job_without_files(node)
+        if not node.is_swarm:
+            checks += check_promises(node)
         return [check for check in checks if not check.token or check.token in node.tokens]
 
 
@@ -423,17 +425,6 @@ def _find_disconnected_services(node: NodeHistory) -> set[str]:
 
 def _has_port_clash(node: NodeHistory) -> bool:
     return bool(find_rejected_ports(node.docker_result) or find_rejected_ports(node.result))
-
-
-def _check_job_without_files(node: NodeHistory) -> list[Check]:
-    """Compose runs the job whenever it starts a project without files, so it cannot show whether a node should."""
-    job = f"{node.command.project}_{RESTORE_JOB}"
-    if not node.command.is_start_without_files or job not in node.before.services or is_job_due(job, node):
-        return []
-    intact = [token for token, is_intact in node.before.stored_tokens.items() if is_intact]
-    return [
-        Check("job that is not due", "not run", "not run" if all(map(node.now.stored_tokens.get, intact)) else "run")
-    ]
 
 
 def _write_token(node: NodeHistory, name: str, token: Token) -> None:

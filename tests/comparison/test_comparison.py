@@ -7,7 +7,7 @@ import pytest
 
 from tests.comparison.differences import DIFFERENCES_BY_NAME
 from tests.comparison.generate import generate_steps
-from tests.comparison.regressions import DATA_LOSSES, SECOND_PROJECT_ERRORS, SELECTION_ERRORS, STALE_IMAGE
+from tests.comparison.regressions import COVERAGE_ERRORS, DATA_LOSSES, SECOND_FILE_ERRORS, SELECTION_ERRORS, STALE_IMAGE
 from tests.comparison.runner import run_steps, split_steps
 from tests.comparison.swarm.generate import generate_swarm_steps
 from tests.comparison.swarm.runner import SwarmRunner
@@ -28,8 +28,9 @@ DROPPED_MOUNT_SEQUENCE = (
     "servers; edit mount web /state shared; compose up -d; write; edit unmount web /state; compose up -d; "
     "volume rm shared"
 )
-OVERRIDE_SERVICE_SEQUENCE = (
-    "servers; edit drop web; compose -f compose.yaml -f compose.test.yaml up -d; write; compose up -d"
+SHARED_DEPENDENCY_SEQUENCE = (
+    "servers; edit include db; edit depend web db; edit mount db /state data; compose up -d; write; "
+    "compose -f compose.monitoring.yaml up -d; compose -f compose.monitoring.yaml down -v; compose up -d"
 )
 SWARM_SEED = 4
 SWARM_LENGTH = 14
@@ -43,8 +44,8 @@ def test_accepted_difference_is_in_the_manual(name: str) -> None:
 
 def test_sequences_match_compose_on_docker() -> None:
     sequences = [generate_steps(seed, LENGTH) for seed in SEEDS] + [*map(split_steps, DATA_LOSSES)]
-    sequences += [split_steps(f"servers; {steps}") for steps in SELECTION_ERRORS | SECOND_PROJECT_ERRORS]
-    sequences += map(split_steps, (DEVELOPMENT_SEQUENCE, DROPPED_MOUNT_SEQUENCE, OVERRIDE_SERVICE_SEQUENCE))
+    sequences += [split_steps(f"servers; {steps}") for steps in SELECTION_ERRORS | SECOND_FILE_ERRORS | COVERAGE_ERRORS]
+    sequences += map(split_steps, (DEVELOPMENT_SEQUENCE, DROPPED_MOUNT_SEQUENCE, SHARED_DEPENDENCY_SEQUENCE))
     with start_targets(PLUGINS / "docker-compose") as targets, ThreadPoolExecutor(len(sequences)) as pool:
         outcomes = list(pool.map(partial(run_steps, targets), sequences))
 

@@ -3,10 +3,12 @@
 import pytest
 
 from tests.comparison.regressions import (
+    COVERAGE_ERRORS,
     DATA_LOSSES,
     GUESSING_RELEASE,
+    LINKING_RELEASE,
     LOSSY_RELEASE,
-    SECOND_PROJECT_ERRORS,
+    SECOND_FILE_ERRORS,
     SELECTION_ERRORS,
     STALE_IMAGE,
     WHOLE_STACK_RELEASE,
@@ -29,7 +31,12 @@ def test_comparison_reports_data_that_a_release_deleted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("release", "errors"), [(WHOLE_STACK_RELEASE, SELECTION_ERRORS), (GUESSING_RELEASE, SECOND_PROJECT_ERRORS)]
+    ("release", "errors"),
+    [
+        (WHOLE_STACK_RELEASE, SELECTION_ERRORS),
+        (GUESSING_RELEASE, SECOND_FILE_ERRORS),
+        (LINKING_RELEASE, COVERAGE_ERRORS),
+    ],
 )
 def test_comparison_reports_services_that_a_release_selected_wrongly(release: str, errors: dict[str, str]) -> None:
     with start_targets(PLUGINS / "docker-compose", release) as targets:

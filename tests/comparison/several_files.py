@@ -1,16 +1,25 @@
-"""Turns a seed into steps in which the two projects of a stack change: their files, ports, secrets and variables."""
+"""Turns a seed into steps in which several files share a stack, and their services, ports, secrets and variables change."""
 
 from collections.abc import Iterable
 
 from tests.comparison.generate import EDITS, StepGenerator, is_strict_seed
-from tests.comparison.project import DEFAULT_NAMES, MAIN_FILE, RESTORE_JOB, SECOND_FILE, SECOND_NAMES, TEST_FILE
+from tests.comparison.project import (
+    DEFAULT_NAMES,
+    MAIN_FILE,
+    RESTORE_FILE,
+    RESTORE_JOB,
+    SECOND_FILE,
+    SECOND_NAMES,
+    TEST_FILE,
+)
 
 FILE_EDITS = {
     "split {service}": 6,
     "merge {second_service}": 4,
     "copy {any_service}": 6,
-    "drop-second {second_service}": 1,
-    "drop {service}": 1,
+    "include {service}": 6,
+    "drop-second {second_service}": 3,
+    "drop {service}": 3,
     "rename-main {default_name}": 4,
     "rename-second {second_name}": 2,
 }
@@ -21,6 +30,7 @@ SETTING_EDITS = {
     "env {any_service} {number}": 2,
     "image {any_service} {image}": 2,
     "profile {any_service} debug": 1,
+    "override {service} {number}": 1,
     "depend {any_service} {other_service}": 2,
     "add {new_service} {image}": 2,
 }
@@ -41,8 +51,19 @@ COMMANDS = {
 JOB_EDITS = {f"password {RESTORE_JOB}": 4, f"split {RESTORE_JOB}": 2, "reader {service}": 2}
 AFTER_JOB = {"apply": 4, "compose -p @ restart": 2, "compose -p @ start": 1, "compose down -v": 2, "rollback": 2}
 
+AFTER_RESTORE_FILE = {
+    "compose -p @ restart": 4,
+    "compose -p @ start": 3,
+    "compose -p @ stop": 2,
+    "apply": 3,
+    "rollback": 1,
+    "compose up -d": 1,
+    "compose down": 1,
+    f"compose -f {RESTORE_FILE} down": 1,
+}
 
-class TwoProjectGenerator(StepGenerator):
+
+class SeveralFilesGenerator(StepGenerator):
     def add_first_deploy(self) -> None:
         if self._happens(0.5):
             self._add_edit({"secret web": 1})
@@ -58,13 +79,15 @@ class TwoProjectGenerator(StepGenerator):
             self._add_rollback: 4,
             self._add_apply: 2,
             self._add_job: 3,
+            self._add_restore_file: 4,
+            self._add_shared_dependency: 4,
             super().add_round: 1,
         }
         [add] = self._random.choices(list(rounds), list(rounds.values()))
         add()
 
     def create_port_clash(self) -> list[str]:
-        """Return steps that give both projects the same port. They end a sequence."""
+        """Return steps that give both files the same port. They end a sequence."""
         steps = [self._choose({"edit publish {service} 0": 1}), self._choose({"edit publish {second_service} 0": 1})]
         deploys = ["compose up -d", f"compose -f {SECOND_FILE} up -d"]
         self._random.shuffle(deploys)
@@ -101,6 +124,32 @@ class TwoProjectGenerator(StepGenerator):
         options = f"-f {SECOND_FILE} " if RESTORE_JOB in self._projects[0].second_services else ""
         self.steps += [f"compose {options}up -d {RESTORE_JOB}", "compose up -d", "write", self._choose(AFTER_JOB)]
 
+    def _add_restore_file(self) -> None:
+        """Run the job from a file of its own, which may also declare or include the service that it depends on."""
+        service = self._choose({"{service}": 1})
+        self._add_edit({f"mount {service} /data data": 1})
+        self._add_edit({"seed data": 1})
+        if self._happens(0.5):
+            self._add_edit({f"password {RESTORE_JOB}": 1})
+        if self._happens(0.3):
+            self._add_edit({f"include {service}": 1})
+        self._add_edit({f"restore-file {service}": 2, "restore-file": 1})
+
+        self.steps += ["compose up -d", f"compose -f {RESTORE_FILE} up -d", "write", self._choose(AFTER_RESTORE_FILE)]
+        while self._happens(0.6):
+            self.steps.append(self._choose(AFTER_RESTORE_FILE))
+
+    def _add_shared_dependency(self) -> None:
+        """Let a service of one file depend on a service that both files declare or include."""
+        service = self._choose({"{service}": 1})
+        self._add_edit({f"copy {service}": 1, f"include {service}": 1})
+        self._add_edit({f"depend {{any_service}} {service}": 1})
+        self._deploy_both()
+
+        self._add_file_command({"down": 2, "down -v": 3, "stop": 2, "kill": 1, "rm -f -s": 1, f"down {service}": 1})
+        while self._happens(0.5):
+            self._add_file_command(COMMANDS)
+
     def _add_file_command(self, templates: dict[str, int]) -> None:
         self.steps.append(" ".join(["compose", *self._choose(FILE_OPTIONS).split(), self._choose(templates)]))
 
@@ -118,11 +167,10 @@ class TwoProjectGenerator(StepGenerator):
         )
 
 
-def generate_two_project_steps(seed: int, length: int) -> list[str]:
+def generate_several_files_steps(seed: int, length: int) -> list[str]:
     """One in four sequences runs on a development node, and two in five end with a port clash."""
-    generator = TwoProjectGenerator(
-        2 * seed + 1
-    )  # an odd seed adds no single-machine keys, which an `up --no-deps` breaks
+    # An odd seed adds no single-machine keys, which an `up --no-deps` breaks.
+    generator = SeveralFilesGenerator(2 * seed + 1)
     generator.steps.append("development" if seed % 8 in (0, 2) else "servers")
     if is_strict_seed(seed):
         generator.steps.append("strict")
