@@ -4,7 +4,11 @@ import re
 
 from tests.comparison.targets import Observation, Result
 
-_CLASH_PATTERNS = (r":(\d+) failed: port is already allocated", r"port '?(\d+)\S* is (?:already )?in use")
+_CLASH_PATTERNS = (
+    r":(\d+) failed: port is already allocated",
+    r"port '?(\d+)\S* is (?:already )?in use",
+    r"needs port (\d+)/",
+)
 
 
 def find_rejected_ports(result: Result) -> set[int]:
