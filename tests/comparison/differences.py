@@ -447,8 +447,8 @@ DIFFERENCES = (
     Difference(
         port_is_taken_over,
         ("exit code", "state"),
-        "service-selection.md",
-        "if it needs the port or route of a service that stays",
+        "stacks.md",
+        "Services that you delete from the file are removed",
     ),
     Difference(
         orphan_can_be_named,

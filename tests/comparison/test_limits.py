@@ -1,14 +1,15 @@
-"""Tests that an accepted difference cannot excuse lost data, a silent stop, or a stop in a strict stack."""
+"""Tests that an accepted difference cannot excuse lost data, a silent or forbidden stop, or a broken promise."""
 
 import pytest
 
 from tests.comparison.command import parse_command
-from tests.comparison.deploys import Deploy
+from tests.comparison.coverage import FileRecord
 from tests.comparison.differences import find_difference
 from tests.comparison.history import NodeHistory, Token
 from tests.comparison.limits import is_inexcusable
 from tests.comparison.mismatches import Check
-from tests.comparison.project import SECOND_FILE, Project
+from tests.comparison.project import MAIN_FILE, RESTORE_FILE, SECOND_FILE, Project
+from tests.comparison.promises import check_promises
 from tests.comparison.targets import Observation, Result
 
 
@@ -18,7 +19,7 @@ def node_after(command: str, output: str = "") -> NodeHistory:
     project.edit("profile", "db", "debug")
     node = NodeHistory("server", {"row": Token("s-shop_db", "/data", "s-shop_data")})
     node.before = Observation(services={"s-shop_db"})
-    node.deploys["s-shop_db"] = Deploy(frozenset({"compose.yaml"}))
+    node.records["s-shop_db"] = FileRecord({MAIN_FILE})
     node.begin_step(parse_command(project, command.split()), Result(), Result(output=output))
     return node
 
@@ -27,9 +28,7 @@ def node_after(command: str, output: str = "") -> NodeHistory:
     ("command", "output", "is_accepted"),
     [("down", "removing db", True), ("down", "removing db2", False), ("-f compose.monitoring.yaml down", "db", False)],
 )
-def test_removal_is_accepted_only_if_named_and_in_the_same_project(
-    command: str, output: str, is_accepted: bool
-) -> None:
+def test_removal_is_accepted_only_if_named_and_covered(command: str, output: str, is_accepted: bool) -> None:
     removal = Check("state", "1 running", "absent", "s-shop_db")
     assert bool(find_difference(removal, node_after(command, output))) == is_accepted
 
@@ -47,58 +46,83 @@ def test_overwritten_data_is_accepted_only_on_docker() -> None:
     assert not find_difference(Check("intact data", True, False, token="row"), node)
 
 
-def is_removal_of_db_accepted(edits: str, command: str, *, is_strict: bool, output: str = "db strict") -> bool:
-    """The main file has deployed web and db. After the edits, the command removes db, which Compose keeps running."""
+def replay(steps: str, output: str = "db") -> NodeHistory:
+    """Return a node in the middle of the last step. Each earlier command is an `up` that has started what it selects."""
     project = Project("s", "shop")
-    services = {"s-shop_web", "s-shop_db"}
-    node = NodeHistory("server", is_strict=is_strict, deploys=parse_command(project, ["up"]).deploys)
-    node.before = Observation(
-        services, {service: [] for service in services}, dependencies={"s-shop_db": {"s-shop_web"}}
-    )
-    node.docker_now = node.before
-    for edit in filter(None, edits.split("; ")):
-        project.edit(*edit.split())
+    node = NodeHistory("server")
+    *earlier, last = steps.split("; ")
+    for step in earlier:
+        kind, *words = step.split()
+        if kind == "edit":
+            project.edit(*words)
+            continue
 
-    node.begin_step(parse_command(project, command.split()), Result(), Result(output=output))
-    return bool(find_difference(Check("state", "1 running", "absent", "s-shop_db"), node))
+        command = parse_command(project, words)
+        services = node.before.services | command.selected
+        node.begin_step(command, Result(), Result())
+        node.now = Observation(services, {}, stored_tokens={"row": True})
+        node.end_step({})
+
+    node.before.running = {service: [] for service in node.before.services - {"s-shop_seed"}}
+    node.before.dependencies = dict.fromkeys(node.before.services, frozenset()) | {"s-shop_db": {"s-shop_web"}}
+    node.docker_now = node.before
+    node.now = Observation()
+    node.begin_step(parse_command(project, last.split()[1:]), Result(), Result(output=output))
+    return node
+
+
+SECOND = f"compose -f {SECOND_FILE}"
 
 
 @pytest.mark.parametrize(
-    ("edits", "command", "by_default", "if_strict"),
+    ("steps", "is_accepted"),
     [
-        ("drop db", "up", True, True),
-        ("split db", "up", True, True),
-        ("profile db debug", "down", True, True),
-        ("drop db", "down db", True, True),
-        ("copy web", f"-f {SECOND_FILE} up", True, False),
-        ("copy web", f"-f {SECOND_FILE} down", True, False),
-        ("copy web; profile db debug", f"-f {SECOND_FILE} down", True, False),
-        ("", f"-f {SECOND_FILE} down db", True, False),
-        ("", "down web", True, False),
-        ("split web", f"-f {SECOND_FILE} up", False, False),
-        ("rename-main docker-compose.yml", f"-f {SECOND_FILE} up", False, False),
-        ("drop db", f"-f {SECOND_FILE} up", False, False),
+        ("edit drop db; compose up", True),
+        ("edit drop db; compose up web; compose up", True),
+        ("edit drop db; compose down db", True),
+        ("edit drop db; edit rename-main docker-compose.yml; compose up", True),
+        ("edit split db; compose up", True),
+        ("edit profile db debug; compose down", True),
+        (f"edit copy db; {SECOND} up; edit drop db; compose up; edit drop-second db; {SECOND} up", True),
+        (f"edit copy db; {SECOND} up; edit drop db; compose up", False),
+        (f"edit copy db; {SECOND} up; edit drop db; edit drop-second db; compose up", False),
+        (f"edit include db; {SECOND} up; edit drop db; compose up", False),
+        (f"edit split db; {SECOND} up; compose up", False),
+        (f"edit copy web; {SECOND} up", False),
+        (f"edit include web; {SECOND} down", False),
+        (f"edit copy web; edit profile db debug; {SECOND} down", False),
+        (f"edit drop db; compose up web; {SECOND} up", False),
+        (f"{SECOND} down db", False),
+        ("compose down web", False),
     ],
 )
-def test_strict_stack_loses_only_orphans_and_inactive_services(
-    edits: str, command: str, by_default: bool, if_strict: bool
-) -> None:
-    assert is_removal_of_db_accepted(edits, command, is_strict=False) == by_default
-    assert is_removal_of_db_accepted(edits, command, is_strict=True) == if_strict
+def test_only_orphans_and_inactive_services_may_be_removed(steps: str, is_accepted: bool) -> None:
+    removal = Check("state", "1 running", "absent", "s-shop_db")
+    assert bool(find_difference(removal, replay(f"compose up; {steps}"))) == is_accepted
 
 
-def test_removal_that_strict_would_prevent_needs_a_warning() -> None:
-    assert not is_removal_of_db_accepted("copy web", f"-f {SECOND_FILE} up", is_strict=False, output="db")
+@pytest.mark.parametrize(("flags", "is_needed"), [("", True), ("web", False), ("--remove-orphans", False)])
+def test_dependency_of_another_file_must_be_spared(flags: str, is_needed: bool) -> None:
+    node = replay(f"edit copy web; compose up; {SECOND} up; {SECOND} down {flags}")
+    assert ("needed service" in list_broken_promises(node)) == is_needed
 
 
-@pytest.mark.parametrize("is_running", [True, False])
-def test_strict_stack_gives_away_only_the_port_of_a_stopped_service(is_running: bool) -> None:
-    project = Project("s", "shop")
-    node = NodeHistory("server", is_strict=True, deploys=parse_command(project, ["up"]).deploys)
-    node.before = Observation({"s-shop_web"}, {"s-shop_web": []} if is_running else {}, ports={"s-shop_web": (80,)})
-    node.docker_now = node.before
-    node.now = Observation({"s-shop_monitor"}, ports={"s-shop_monitor": (80,)})
-    node.begin_step(parse_command(project, ["-f", SECOND_FILE, "up"]), Result(), Result(output="web"))
+@pytest.mark.parametrize(
+    ("steps", "is_allowed"),
+    [
+        ("compose up", True),
+        (f"edit restore-file db; compose -f {RESTORE_FILE} up", True),  # the stack's only file
+        (f"edit restore-file; compose up; compose -f {RESTORE_FILE} up", False),
+        (f"edit restore-file db; compose up; compose -f {RESTORE_FILE} up", False),
+        (f"edit include db; edit restore-file db; compose up; compose -f {RESTORE_FILE} up", False),
+    ],
+)
+def test_command_without_files_may_not_rerun_the_job_of_a_restore_file(steps: str, is_allowed: bool) -> None:
+    node = replay(f"edit seed data; {steps}; compose -p s-shop restart")
+    node.now = Observation(stored_tokens={"row": False})
+    assert list_broken_promises(node) == (set() if is_allowed else {"job of a restore file"})
 
-    removal = Check("state", node.before.describe_state("s-shop_web"), "absent", "s-shop_web")
-    assert bool(find_difference(removal, node)) != is_running
+
+def list_broken_promises(node: NodeHistory) -> set[str]:
+    broken = (check for check in check_promises(node) if check.docker != check.shoal)
+    return {check.aspect for check in broken if not find_difference(check, node)}
