@@ -2,7 +2,9 @@
 
 import os
 import re
-from collections.abc import Iterator
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,6 +24,7 @@ from tests.harness.lab import call_host_api, service_containers, tasks_on
 from tests.harness.release import PREVIOUS_RELEASE, VersionedHost, VersionedLab, booted_lab
 from tests.harness.services import FAST_RESTART_FLAGS
 from tests.harness.sites import Site
+from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
 
@@ -29,6 +32,23 @@ pytestmark = pytest.mark.slow
 UNSUPPORTED_RELEASE = "7591a162"  # 0.7.0
 SERVE = ("sh", "-c", "echo started on $NODE; mkdir -p /www; echo $NODE >/www/index.html; exec httpd -f -p 80 -h /www")
 VOLUMES = "/shoal/v1/cluster/volumes"
+SELECTING_COMMANDS = (
+    "up --detach",
+    "up --detach --remove-orphans",
+    "up --detach web",
+    "plan",
+    "down --volumes --yes",
+    "down --yes web",
+    "stop",
+    "compose create",
+    "compose stop web",
+    "compose start",
+    "compose restart",
+    "compose kill",
+    "compose rm --stop --force",
+)
+
+Client = Callable[..., subprocess.CompletedProcess[str]]
 
 
 def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost]) -> None:
@@ -103,6 +123,41 @@ def wait_for_responses(lab: VersionedLab, expected: list[VersionedHost], url: st
 
 def find_volume(manager: VersionedHost, name: str) -> dict[str, Any]:
     return next(volume for volume in call_host_api(manager, VOLUMES) if volume["Name"] == name)
+
+
+def create_deploy_token(lab: VersionedLab, stack: str) -> str:
+    """Open the managers' TLS API, and return the token of a new user who is allowed to deploy the stack."""
+    old_manager = next(host for host in lab.managers if host.release)  # its client runs inside the lab
+    old_manager.shoal("cluster", "api", "enable")
+    return old_manager.shoal("user", "create", "ci", "--role", "deploy", "--stack", stack, "--token").strip()
+
+
+def connect_with_token(lab: VersionedLab, manager: VersionedHost, site: Site, token: str) -> Client:
+    """Return the current client, which runs in the site's checkout and connects from outside the hosts."""
+    project = site.new_client
+    (project.home / "ca.pem").write_text(manager.docker("swarm", "ca"))
+    account = (f"SHOAL_HOST=tcp://{manager.ip}:2376", f"SHOAL_CERT_PATH={project.home}", f"SHOAL_TOKEN={token}")
+    settings = (f"--chdir={project.directory}", f"HOME={project.home}", f"PYTHONPATH={REPO}", *account)
+
+    def run_client(*arguments: str) -> subprocess.CompletedProcess[str]:
+        command = lab.rack.command("env", *settings, sys.executable, "-m", "shoal", *arguments)
+        return subprocess.run(command, input="", capture_output=True, text=True, timeout=120, check=False)
+
+    until(lambda: run_client("service", "ls").returncode == 0, f"{manager.name} accepts the token", every=0.5)
+    return run_client
+
+
+def assert_selection_is_refused(manager: VersionedHost, client: Client, *commands: str) -> None:
+    def list_specs() -> dict[str, Any]:
+        return {each["ID"]: (each["Spec"], each.get("Stopped")) for each in call_host_api(manager, "/services")}
+
+    before = list_specs()
+    for command in commands:
+        result = client(*command.split())
+        assert result.returncode != 0, command
+        assert "selecting services by compose files needs Shoal 0.9.0 on all managers" in result.stderr, command
+        assert "run `shoal cluster upgrade`" in result.stderr, command
+    assert list_specs() == before
 
 
 def test_old_nodes_and_their_children_import_only_the_release(lab: VersionedLab) -> None:
@@ -226,11 +281,11 @@ def test_good_deploy_succeeds_and_bad_deploy_is_rolled_back(lab: VersionedLab, t
     site = Site(follower, "site", 8090, tmp_path)
     one_per_node = {"mode": "global"}
     site.write_release("v1", migration="true", deploy=one_per_node)
-    site.new_client.up()
+    site.old_client.up()
     site.wait_for_history("succeeded")
 
     site.write_release("v2", script="echo ImportError; exit 3", migration="true", deploy=one_per_node)
-    result = site.new_client.try_shoal("up", "--wait")
+    result = site.old_client.try_shoal("up", "--wait")
     assert result.returncode == 1
     assert "ImportError" in result.stderr
     site.wait_for_update("rollback_completed")
@@ -239,7 +294,22 @@ def test_good_deploy_succeeds_and_bad_deploy_is_rolled_back(lab: VersionedLab, t
     for host in lab.hosts:
         assert run_in_task(host, "site_web", "cat", "/www/index.html") == "v1"
 
-    site.new_client.shoal("down", "--yes")
+    site.new_client.shoal("down", "--yes", "-p", "site")
+
+
+def test_no_manager_selects_by_files_until_all_are_upgraded(lab: VersionedLab, tmp_path: Path) -> None:
+    token = create_deploy_token(lab, "notes")
+    sites = {manager: Site(manager, "notes", 8091, tmp_path) for manager in lab.managers}
+    first = sites[lab.managers[0]]
+    first.write_release("v1")
+    first.old_client.shoal("up", "--detach")
+
+    first.write_release("v2")
+    for manager, site in sites.items():
+        for client in (site.new_client.try_shoal, connect_with_token(lab, manager, site, token)):
+            assert_selection_is_refused(manager, client, "up --detach", "down --yes")
+
+    first.new_client.shoal("down", "--yes", "-p", "notes")
 
 
 def test_in_place_upgrade_keeps_containers_running() -> None:
@@ -300,9 +370,16 @@ def test_current_client_operates_the_previous_release(tmp_path: Path) -> None:
         [host] = lab.hosts
         start_cluster(lab, [host])
         site = Site(host, "site", 8090, tmp_path)
-        for version, client in (("v1", site.old_client), ("v2", site.new_client)):
+        for version in ("v1", "v2"):
             site.write_release(version, script=f"echo started {version}; exec httpd -f -h /www")
-            client.up()
+            site.old_client.up()
+
+        site.write_release("v3")
+        task = site.new_client.running_task("web")["ID"]
+        assert_selection_is_refused(host, site.new_client.try_shoal, *SELECTING_COMMANDS)
+        deploy_user = connect_with_token(lab, host, site, create_deploy_token(lab, "site"))
+        assert_selection_is_refused(host, deploy_user, "up --detach", "down --yes")
+        assert site.new_client.running_task("web")["ID"] == task
 
         assert "site" in site.new_client.shoal("status")
         assert "started v2" in site.new_client.compose("logs")
@@ -310,6 +387,18 @@ def test_current_client_operates_the_previous_release(tmp_path: Path) -> None:
         site.new_client.shoal("rollback")
         assert site.fetch_page() == "v1"
         assert [*check_cluster_release(gather_cluster_facts(DaemonClient(parse_daemon_address(host.url))))] == []
+
+        # A command without files covers the stack, so it needs no selection.
+        site.new_client.compose("-p", "site", "stop")
+        assert call_host_api(host, "/services/site_web")["Stopped"]
+        site.new_client.compose("-p", "site", "start")
+        assert site.fetch_page() == "v1"
+        site.new_client.shoal("down", "--yes", "-p", "site")
+        assert call_host_api(host, "/services") == []
+
+        site.new_client.write({"stack.yaml": "services: {idle: {image: busybox, command: sleep 9999}}"})
+        site.new_client.shoal("stack", "deploy", "--detach", "--resolve-image=never", "-c", "stack.yaml", "plain")
+        lab.cluster.until_running("plain_idle", 1)
 
 
 def test_node_of_an_unsupported_release_is_refused_until_it_has_gone_through_the_previous_one() -> None:

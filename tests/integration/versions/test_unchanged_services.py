@@ -90,7 +90,6 @@ def test_service_that_the_previous_release_left_with_swarm_behavior_keeps_its_vo
             assert list_tasks() == tasks
             assert [client.exec(service, "cat /data/row") for service in DATA_SERVICES] == ["precious"] * 3
 
-        assert_deploy_changes_nothing(project)
         for host in (worker, manager):
             host.install_current()
             host.stop()

@@ -1,4 +1,4 @@
-"""A daemon of the previous release is upgraded in the middle of failed deploys. Each daemon also serves the other version's client."""
+"""A daemon of the previous release is upgraded in the middle of failed deploys. The new daemon also serves the old client."""
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -43,15 +43,6 @@ def start_failing_update(host: Host, blog: Site) -> None:
     assert blog.old_client.try_shoal("up", "--wait", "--wait-timeout", "1").returncode == 1
     until(lambda: len(service_containers(host, "blog_web")) == 2, "both versions run", every=0.2)
     blog.wait_for_history("succeeded", "deploying")
-
-
-def check_new_client(host: Host, wiki: Site) -> None:
-    wiki.write_release("v1", migration="true")
-    wiki.new_client.up()
-    assert wiki.fetch_page() == "v1"
-
-    wiki.new_client.shoal("down", "--yes")
-    assert_is_removed(host, "wiki")
 
 
 def check_old_client(host: Host, wiki: Site) -> None:
@@ -105,11 +96,7 @@ def test_failed_deploys_are_rolled_back_after_an_upgrade(tmp_path: Path) -> None
         shop = Site(host, "shop", 8081, tmp_path)
         blog = Site(host, "blog", 8082, tmp_path)
         wiki = Site(host, "wiki", 8083, tmp_path)
-        run_concurrently(
-            partial(fail_migration, shop),
-            partial(start_failing_update, host, blog),
-            partial(check_new_client, host, wiki),
-        )
+        run_concurrently(partial(fail_migration, shop), partial(start_failing_update, host, blog))
         containers = {name: set(service_containers(host, name)) for name in ("shop_web", "blog_web")}
         host.assert_runs_release()
 
