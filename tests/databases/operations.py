@@ -93,7 +93,7 @@ def parse_arguments() -> argparse.Namespace:
     disturbed.add_argument(
         "--replay", type=disturbances.parse_steps, help="run these steps, such as 'disk_stall 12 primary; full_run 5'"
     )
-    disturbed.add_argument("--release", metavar="COMMIT", help="run this commit's daemons instead of the checkout's")
+    disturbed.add_argument("--release", metavar="COMMIT", help="run this commit instead of the checkout")
     return parser.parse_args()
 
 

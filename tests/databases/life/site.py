@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from common.identity.certificate import Certificate
 from common.identity.file import NodeIdentity, NodeIdentityFile
 from examples.lab.cluster import MANAGER_TIMEOUT, PORT
-from examples.lab.host import Host
+from examples.lab.host import REPO, Host
 from examples.lab.layout import LabError
 from examples.lab.processes import load_factor, run
 from tests.databases.life.memory_store import store_service
@@ -84,6 +84,7 @@ class Site:
         self.node_ids: dict[Host, str] = {}  # of the members
         self.managers: list[Host] = []
         self.release = 0  # the page that the web server should serve
+        self.client_source = REPO
         self._deploy_count = 0
         self._database_version = 0
         self._clock_offset = 0
@@ -121,7 +122,8 @@ class Site:
         return managers[0]
 
     def shoal(self, *arguments: str, host: Host | None = None) -> str:
-        command = self.outside(sys.executable, "-m", "shoal", "-H", (host or self._manager()).url, *arguments)
+        client = ("env", f"--chdir={self.client_source}", sys.executable, "-m", "shoal")
+        command = self.outside(*client, "-H", (host or self._manager()).url, *arguments)
         return run(*command, stdin="", timeout=_timeout())
 
     def call(self, path: str, host: Host | None = None, **options: Any) -> Any:

@@ -19,7 +19,7 @@ from tests.databases.life.site import TIMER_ALLOWANCE, Site, require, retry
 from tests.databases.row_cluster import STACK, VOLUME
 from tests.harness import warm
 from tests.harness.lab import ClusterLab, service_containers
-from tests.harness.release import booted_lab
+from tests.harness.release import booted_lab, install_release
 from tests.harness.upstream import UPSTREAM, Upstream, upstream
 
 DATABASE = f"{STACK}_db"
@@ -241,7 +241,7 @@ def disturbed_site(
 ) -> Iterator[DisturbedSite]:
     """Start the hosts and the registry of a site that is not created yet.
 
-    `release` is the commit that the daemons run. With `has_nat`, the first server is behind 1:1 NAT.
+    `release` is the commit that the daemons and the client run. With `has_nat`, the first server is behind 1:1 NAT.
     """
     with (
         booted_lab(
@@ -256,6 +256,8 @@ def disturbed_site(
         warm.use_fork_server(),
     ):
         site = DisturbedSite(cluster_lab, registry, copies)
+        if release:
+            site.client_source = install_release(release) / "source"
         if has_nat:
             site.nat_host = cluster_lab.hosts[0]
             site.nat_host.put_behind_nat("one-to-one")
