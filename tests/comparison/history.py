@@ -71,6 +71,7 @@ class NodeHistory:
     spared: dict[str, str] = field(default_factory=dict)  # the difference that ran a service while Swarm could not
     deploys: dict[str, Deploy] = field(default_factory=dict)  # of the existing services
     records: dict[str, FileRecord] = field(default_factory=dict)  # likewise
+    stack_files: dict[str, set[str]] = field(default_factory=dict)  # those deployed since each stack was last empty
     revisions: dict[str, list[Revision]] = field(default_factory=dict)  # by stack, ending with the current one
     enabled: set[str] = field(default_factory=set)  # the services that their files' last deploy may have enabled
     just_enabled: set[str] = field(default_factory=set)  # those of their stack's last deploy, if it named no services
@@ -148,6 +149,9 @@ class NodeHistory:
         if is_deploy:
             for service in filter(command.is_in_project, self.records):
                 self.records[service].update(service, command)
+            self.stack_files.setdefault(command.project, set()).update(command.files)
+        if not any(map(command.is_in_project, self.records)):
+            self.stack_files.pop(command.project, None)
 
     def _record_enabled(self) -> None:
         command = self.command

@@ -16,7 +16,11 @@ def is_job_due(job: str, node: NodeHistory) -> bool:
         return True
 
     records = {service: record for service, record in node.records.items() if node.command.is_in_project(service)}
-    if all(record.declaring <= files for record in records.values()):
+    if files == {RESTORE_FILE}:  # a `down` of the application does not make the restore job a migration
+        is_alone = node.stack_files[node.command.project] == files
+    else:
+        is_alone = all(record.declaring <= files for record in records.values())
+    if is_alone:
         return True
 
     published = {service for service in node.enabled if node.before.ports.get(service)}
