@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import hashlib
+from collections.abc import Collection, Iterable
 
 FOLLOWED_DIRECTORY = "(followed)"  # the ProjectIdentity.directory of a followed commit, whose checkout is temporary
 SELECTION_FEATURE = "selecting services by compose files"
 SELECTION_RELEASE = "0.9.0"
+_PROJECT_ID_LENGTH = 16
+
+
+def derive_project_id(repository: str, path: str, file_names: Iterable[str]) -> str:
+    """Return the `ProjectIdentity.id`. Stacks have stored it, so the derivation must never change."""
+    return hashlib.sha256(ascii((repository, path, [*file_names])).encode()).hexdigest()[:_PROJECT_ID_LENGTH]
 
 
 def describe_other_services(keys: Collection[str]) -> str:

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import hashlib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli.compose.find import ComposeProject
 from common.fs.checkout_identity import CheckoutIdentity
 from common.fs.local_git import find_work_tree, query_git
+from common.service_selection import derive_project_id
 from common.text.commits import SHORT_COMMIT_LENGTH
 from common.text.git_addresses import normalize_remote
 
 if TYPE_CHECKING:
     from common.responses.stacks import SourceJson
-
-_ID_LENGTH = 16
 
 
 def identify_project(directory: str, file_names: list[str]) -> dict[str, str]:
@@ -29,7 +27,7 @@ def identify_project(directory: str, file_names: list[str]) -> dict[str, str]:
     remote = query_git(root, "config", "--get", "remote.origin.url")
     repository = normalize_remote(remote or str(root))
     path = resolved.relative_to(root).as_posix()
-    identity["ID"] = hashlib.sha256(ascii((repository, path, file_names)).encode()).hexdigest()[:_ID_LENGTH]
+    identity["ID"] = derive_project_id(repository, path, file_names)
     if remote:
         identity |= {"Repository": repository, "Path": path}
     return identity

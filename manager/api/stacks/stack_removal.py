@@ -176,7 +176,7 @@ def _plan_whole_stack(view: StoreView, stack: str, body: StackRemovalRequest, re
         removed = (service for service in view.find(Service, "stack", stack) if service.spec.name not in kept_names)
         changes += request_anonymous_volume_removal(view, stack, removed, None, random_object_id)
 
-    notes = [*staying.describe(), *_describe_unselected_services(view, stack, body, kept)]
+    notes = [*staying.describe(body.files), *_describe_unselected_services(view, stack, body, kept)]
     if body.volumes:
         notes += describe_kept_stack_volumes(view, stack, _step_names(steps, "volume"), kept_names, body.scope)
     return changes, {"Steps": steps, "Notes": notes}

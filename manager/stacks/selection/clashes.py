@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 
 from common.compose.errors import ComposeError
@@ -88,6 +88,20 @@ def _is_second_server(new: ServiceSpec, old: ServiceSpec) -> bool:
         return False
     sources = _find_data_directories(old).keys()
     return bool(sources) and sources <= _find_data_mounts(new).keys()
+
+
+def describe_shared_data(view: StoreView, prepared: PreparedDeployment, staying: Collection[str]) -> Iterator[str]:
+    """Warn about each service that may be either a tool or a second server."""
+    deployed = find_services_by_key(view, prepared.name) if staying else {}
+    for store_key in sorted(staying):
+        store = deployed[store_key].spec
+        directories = _find_data_directories(store) if runs_data_store_image(store) else {}
+        for key, spec in prepared.services.items():
+            if directories.items() & _find_data_mounts(spec).items():
+                yield (
+                    f"{key} can write to the files of {store_key}, which stays: "
+                    f"if both are servers, stop one with `shoal stop {store.name}`, or they can corrupt the data"
+                )
 
 
 def _list_declared_jobs(specs: Mapping[str, ServiceSpec]) -> set[str]:

@@ -22,7 +22,7 @@ from common.errors import InvalidArgument
 from common.model import Service, Stack
 from common.model.stack import CommandFiles
 from common.one_off import ONE_OFF_LABEL
-from common.service_selection import FOLLOWED_DIRECTORY
+from common.service_selection import FOLLOWED_DIRECTORY, derive_project_id
 from common.text.git_addresses import normalize_remote
 from manager.stacks.revisions import find_stack
 from manager.stacks.selection.file_sets import MAX_FILE_SETS_SIZE, split_file_sets
@@ -49,7 +49,9 @@ def complete_command_files(stack: Stack | None, command: CommandFiles) -> Comman
         return command
     if not command.project.path:
         return command  # 0.8.0 sends none
-    return replace(command, project=replace(command.project, repository=normalize_remote(stack.follow.url)))
+    repository = normalize_remote(stack.follow.url)
+    project_id = derive_project_id(repository, command.project.path, command.services)
+    return replace(command, project=replace(command.project, repository=repository, id=project_id))
 
 
 def select_by_files(view: StoreView, name: str, command: CommandFiles, vault: Vault) -> Selection:
@@ -110,3 +112,10 @@ def find_kept_orphans(view: StoreView, name: str, excluded: Collection[str]) -> 
 def describe_kept_orphans(keys: Collection[str]) -> str:
     names = summarize_names(sorted(keys))
     return f"keeping services that are not in the compose file: {names}; use --remove-orphans to remove them"
+
+
+def advise_removal(command: CommandFiles | None) -> str:
+    """Return the end of the note about the others. After -f, they are usually the application, which the flag would remove."""
+    if command is None or command.is_named or command.project.directory == FOLLOWED_DIRECTORY:
+        return "; `shoal service rm` removes such a service"
+    return "; --remove-orphans removes such services"

@@ -1,7 +1,7 @@
 """Maintains `Stack.file_sets`, the record of the files that declare each service. Services are identified by compose key.
 
-A deploy replaces the entries of the files that it reads, and no others. The record is never compared with a disk, so it gives the
-same result from every machine.
+A deploy replaces the entries of the files that it reads, and no others, unless --remove-orphans leaves no other file's services.
+The record is never compared with a disk, so it gives the same result from every machine.
 """
 
 from __future__ import annotations
@@ -56,17 +56,30 @@ def list_mentioned_services(files: Iterable[DeployedFile]) -> set[str]:
     return {key for file in files for key in (*file.declared, *file.deleted)}
 
 
+def list_recorded_services(sets: Iterable[FileSet]) -> set[str]:
+    return list_mentioned_services(file for each in sets for file in each.files.values())
+
+
 def split_file_sets(sets: Sequence[FileSet], command: CommandFiles) -> tuple[dict[str, set[str]], list[FileSet]]:
     """Return the services that are recorded for each of the command's files, and the record without those files."""
     read = list_read_files(command).keys()
     recorded: dict[str, set[str]] = {name: set() for name in read}
     remaining = []
     for each in sets:
-        names = read & each.files.keys() if is_same_project(each.project, command.project) else set()
-        for name in names:
-            recorded[name] |= list_mentioned_services([each.files[name]])
-        remaining.append(replace(each, files={name: file for name, file in each.files.items() if name not in names}))
+        if is_same_project(each.project, command.project):
+            for name in read & each.files.keys():
+                recorded[name] |= list_mentioned_services([each.files[name]])
+            each = _without_files(each, read, command.project)
+        remaining.append(each)
     return recorded, remaining
+
+
+def _without_files(file_set: FileSet, names: Collection[str], project: ProjectIdentity) -> FileSet:
+    """The deploy of a set that loses a file is superseded, so it enables nothing. A set also learns its project's repository."""
+    files = {name: file for name, file in file_set.files.items() if name not in names}
+    enabled = file_set.enabled if files == file_set.files else []
+    is_more_precise = project.repository and not file_set.project.repository
+    return replace(file_set, project=project if is_more_precise else file_set.project, files=files, enabled=enabled)
 
 
 def with_read_files(sets: Sequence[FileSet], command: CommandFiles, enabled: Collection[str]) -> list[FileSet]:

@@ -8,10 +8,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name, compose_service_key
+from common.model.stack import CommandFiles
 from common.service_selection import describe_needed_services, describe_other_services
 from manager.stacks.removal.request import StackRemovalRequest
 from manager.stacks.revisions import find_stack
 from manager.stacks.selection.coverage import (
+    advise_removal,
     describe_kept_orphans,
     find_kept_orphans,
     find_needed_services,
@@ -33,11 +35,11 @@ class KeptServices(NamedTuple):
     def keys(self) -> set[str]:
         return self.others | self.needed | self.orphans
 
-    def describe(self) -> Iterator[str]:
+    def describe(self, command: CommandFiles | None) -> Iterator[str]:
         if self.orphans:
             yield describe_kept_orphans(self.orphans)
         if self.others:
-            yield f"{describe_other_services(self.others)}; --remove-orphans removes such services"
+            yield describe_other_services(self.others) + advise_removal(command)
         if self.needed:
             yield describe_needed_services(self.needed)
 

@@ -1,7 +1,7 @@
 """Groups a stack's services by the files that are deployed together, for the rules about finished jobs.
 
-Services form a `StackProject` if the same file sets enable them. A database that both the application's file and a restore's file
-declare is therefore not in the restore's project, and never makes that project count as running.
+Services form a `StackProject` if the same file sets declare and enable them. A database that both the application's file and a
+restore's file declare is therefore not in the restore's project, and never makes that project count as running.
 """
 
 from __future__ import annotations
@@ -14,25 +14,27 @@ from manager.stacks.selection.file_sets import list_mentioned_services
 from manager.stacks.selection.sources import read_file_sets
 from manager.state.vault import Vault
 
+_Indices = tuple[int, ...]  # of file sets
+
 
 def group_services(sets: Sequence[FileSet], keys: Collection[str]) -> list[StackProject]:
     """The services without a record, such as those of `stack deploy`, form a main project."""
     enabled = [set(each.enabled) for each in sets]
     mentioned = [list_mentioned_services(each.files.values()) for each in sets]
-    groups: dict[tuple[int, ...], list[str]] = {}  # by the indices of their sets
+    groups: dict[tuple[_Indices, _Indices], list[str]] = {}
     for key in sorted(keys):
-        indices = _find_indices(enabled, key) or _find_indices(mentioned, key)
-        groups.setdefault(indices, []).append(key)
+        mentioning = _find_indices(mentioned, key)
+        groups.setdefault((_find_indices(enabled, key) or mentioning, mentioning), []).append(key)
 
     projects = []
-    for indices, services in groups.items():
+    for (indices, _), services in groups.items():
         is_in_all_sets = len(sets) > 1 and len(indices) == len(sets)
         is_named = bool(indices) and all(sets[index].is_named for index in indices)
         projects.append(StackProject(services=services, has_named_files=is_named and not is_in_all_sets))
     return projects
 
 
-def _find_indices(members: Sequence[Collection[str]], key: str) -> tuple[int, ...]:
+def _find_indices(members: Sequence[Collection[str]], key: str) -> _Indices:
     return tuple(index for index, keys in enumerate(members) if key in keys)
 
 

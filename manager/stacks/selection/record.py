@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
 from common.model import Deployment, Stack
+from common.model.stack import FileSet
 from manager.stacks.selection.coverage import complete_command_files
 from manager.stacks.selection.enabled_services import list_enabled_services, list_enabled_without_files
-from manager.stacks.selection.file_sets import prune_file_sets, with_read_files
+from manager.stacks.selection.file_sets import list_recorded_services, prune_file_sets, with_read_files
 from manager.stacks.selection.projects import group_services
 from manager.stacks.selection.sources import read_file_sets
 from manager.state.vault import Vault
@@ -29,14 +30,22 @@ def record_selection(
     """`deployment` has the whole project, even if it selects only some services. Its files do not cover the `others`."""
     deployed = revised.current_revision.project.get("services", {}).keys()
     sets = read_file_sets(before, vault)
+    retained = {key for revision in revised.revisions for key in revision.project.get("services", {})}
     if is_from_history or deployment.origin is None:
         enabled = list_enabled_without_files(before, deployed)
     else:
         own = list_enabled_services(planned, before, deployment) & deployed
-        enabled = sorted(own | deployed & set(others).intersection(before.enabled_services or ()))
         if deployment.files:
-            sets = with_read_files(sets, complete_command_files(before, deployment.files), own)
+            replaces_all = deployment.remove_orphans and not deployment.only
+            sets = with_read_files([] if replaces_all else sets, complete_command_files(before, deployment.files), own)
+        enabled = sorted(own | deployed & _list_still_enabled(before, sets, others))
 
-    retained = {key for revision in revised.revisions for key in revision.project.get("services", {})}
     sets = prune_file_sets(sets, retained, () if is_from_history else deployment.project["services"])
-    return replace(revised, file_sets=sets, enabled_services=enabled, projects=group_services(sets, deployed))
+    # A removed application keeps its project, so that the restore file that remains does not become the main one.
+    grouped = deployed | (retained & list_recorded_services(sets))
+    return replace(revised, file_sets=sets, enabled_services=enabled, projects=group_services(sets, grouped))
+
+
+def _list_still_enabled(before: Stack, sets: Sequence[FileSet], others: Collection[str]) -> set[str]:
+    superseded = list_recorded_services(sets).difference(key for each in sets for key in each.enabled)
+    return set(others).intersection(before.enabled_services or ()) - superseded

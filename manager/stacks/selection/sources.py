@@ -20,7 +20,7 @@ from common.model.stack import (
 )
 from common.service_selection import FOLLOWED_DIRECTORY
 from manager.stacks.revisions import unseal_templates
-from manager.stacks.selection.file_sets import canonicalize_file_name, is_same_project, list_mentioned_services
+from manager.stacks.selection.file_sets import canonicalize_file_name, is_same_project, list_recorded_services
 from manager.state.vault import Vault
 
 Sources = dict[str, list[SourceFile]]  # the compose files of each service, by compose key
@@ -42,7 +42,7 @@ def read_file_sets(stack: Stack | None, vault: Vault) -> list[FileSet]:
     """Return the stack's record, completed for the services that it lacks. One without a known file stays unrecorded."""
     if stack is None:
         return []
-    recorded = list_mentioned_services(file for each in stack.file_sets for file in each.files.values())
+    recorded = list_recorded_services(stack.file_sets)
     unrecorded = stack.current_revision.project.get("services", {}).keys() - recorded
     if not unrecorded:
         return stack.file_sets
@@ -93,9 +93,9 @@ def derive_command_files(deployment: Deployment) -> CommandFiles | None:
         return None
 
     services = _list_services_by_file(_list_compose_sources(deployment.templates))
-    if services:
-        inactive = set(deployment.inactive).difference(deployment.other_services)
-        next(iter(services.values())).extend(sorted(inactive))
+    inactive = sorted(set(deployment.inactive).difference(deployment.other_services))
+    for keys in services.values():  # any of the files may declare them
+        keys += inactive
     directory = deployment.directory or FOLLOWED_DIRECTORY
     project = ProjectIdentity(directory=directory, checkout=origin.checkout, id=deployment.project_id)
     return CommandFiles(project=project, is_named=origin.named, services=services)
@@ -112,7 +112,6 @@ def _list_compose_sources(templates: Mapping[str, VariableTemplate]) -> Sources:
 
 
 def _list_services_by_file(sources: Sources) -> dict[str, list[str]]:
-    """The first file comes first."""
     services: dict[str, list[str]] = {}
     for key, files in sources.items():
         for file in files:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from common.model import Deployment
 from common.service_selection import describe_other_services
 from manager.stacks.selection.coverage import (
+    advise_removal,
     describe_kept_orphans,
     find_kept_orphans,
     find_services_by_key,
@@ -56,6 +57,5 @@ def describe_staying_services(staying: StayingServices, deployment: Deployment) 
         return []
     notes = [describe_kept_orphans(staying.orphans)] if staying.orphans else []
     if staying.others:
-        removal = "`shoal service rm`" if deployment.build_attempt else "--remove-orphans"
-        notes.append(f"{describe_other_services(staying.others)}; {removal} removes such services")
+        notes.append(describe_other_services(staying.others) + advise_removal(deployment.files))
     return notes

@@ -5,7 +5,8 @@ while it ran, or `create` has only created it. Such a job runs again only in the
 
 1. The command names it.
 2. The command's files enable it.
-3. The command has no files, the last deploy of the job's project enabled it, and that project has a running service.
+3. The command has no files, the last deploy of the job's project enabled it, and that project has a running service
+   that the job does not depend on. A restore's database or object store therefore never counts.
    A service that the command starts counts as running, and so does an enabled one that has a published port or a route.
    A command for a stack is a request for its main project, so that project needs no running service.
 4. A named or enabled service needs it, directly or through other services.
@@ -19,7 +20,7 @@ The decision only prevents starts. manager/state/services/rerun_facts.py gathers
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -47,6 +48,7 @@ class ServiceRunFacts(NamedTuple):
     - `was_enabled`: whether the last deploy of its project enabled it, or None if that deploy recorded no profiles.
     - `project`: the services of its project. None stands for the whole stack.
     - `is_in_main_project`: see manager/state/main_project.py.
+    - `dependencies`: all services that it declares as such.
     - `needs`: the dependencies that have to run for its new tasks.
     """
 
@@ -56,6 +58,7 @@ class ServiceRunFacts(NamedTuple):
     project: frozenset[str] | None = None
     is_in_main_project: bool = False
     is_exposed: bool = False
+    dependencies: frozenset[str] = frozenset()
     needs: frozenset[str] = frozenset()
 
 
@@ -96,16 +99,17 @@ def find_skipped_jobs(request: RerunRequest, services: Sequence[ServiceRunFacts]
 
 def _find_enabled_in_running_projects(request: RerunRequest, services: Sequence[ServiceRunFacts]) -> frozenset[str]:
     running = {service.key for service in services if _counts_as_running(request, service)}
+    by_key = {service.key: service for service in services}
     enabled = (service for service in services if service.was_enabled)
-    return frozenset(service.key for service in enabled if _is_project_active(service, running))
+    return frozenset(service.key for service in enabled if _is_project_active(service, running, by_key))
 
 
-def _is_project_active(service: ServiceRunFacts, running: set[str]) -> bool:
-    if service.is_in_main_project:
+def _is_project_active(service: ServiceRunFacts, running: set[str], services: Mapping[str, ServiceRunFacts]) -> bool:
+    if service.is_in_main_project or service.key in running:
         return True
-    if service.project is None:
-        return bool(running)
-    return not running.isdisjoint(service.project)
+    members = running if service.project is None else running & service.project
+    dependencies = _follow(service.dependencies, services, lambda each: each.dependencies)
+    return bool(members - dependencies)
 
 
 def _counts_as_running(request: RerunRequest, service: ServiceRunFacts) -> bool:
@@ -120,13 +124,19 @@ def _counts_as_running(request: RerunRequest, service: ServiceRunFacts) -> bool:
 
 def _with_needed(keys: Iterable[str], covered: Mapping[str, ServiceRunFacts]) -> set[str]:
     """Return the covered services among `keys`, and those that they need."""
+    return _follow(keys, covered, lambda service: service.needs)
+
+
+def _follow(
+    keys: Iterable[str], services: Mapping[str, ServiceRunFacts], edges: Callable[[ServiceRunFacts], Iterable[str]]
+) -> set[str]:
     found = set()
     pending = [*keys]
     while pending:
         key = pending.pop()
-        if key in covered and key not in found:
+        if key in services and key not in found:
             found.add(key)
-            pending += covered[key].needs
+            pending += edges(services[key])
     return found
 
 
@@ -148,7 +158,7 @@ def _describe_reason(reason: SkipReason, keys: Collection[str]) -> str:
     pronoun = "it" if len(keys) == 1 else "them"
     causes = {
         SkipReason.NOT_ENABLED: f"no active profile or file enables {pronoun}",
-        SkipReason.IDLE_PROJECT: f"no service that was deployed with {pronoun} is running",
+        SkipReason.IDLE_PROJECT: f"no service that was deployed with {pronoun} is running, except for dependencies",
         SkipReason.UNRECORDED_PROFILES: "the stack's profiles are unknown until one `shoal up` records them",
     }
     return f"not running {', '.join(sorted(keys))} again: {causes[reason]}; name {pronoun} to run {pronoun}"

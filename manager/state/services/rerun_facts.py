@@ -72,6 +72,7 @@ def decide_reruns(
             project=project_of.get(key),
             is_in_main_project=is_main_project(recorded.get(key), projects),
             is_exposed=is_exposed(service.spec),
+            dependencies=frozenset(dependency.service for dependency in service.spec.depends_on),
             needs=_find_needed(view, service, states, is_deploy=request.is_deploy),
         )
         for key, service in services.items()

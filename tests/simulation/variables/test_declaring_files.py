@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, Service, Stack
+from common.model import Node, Secret, Service, Stack
 from common.model.stack import ProjectIdentity
 from manager.stacks.selection.file_sets import MAX_FILE_SETS, is_same_project
 from manager.store.base import PutObject
@@ -180,6 +180,41 @@ def test_default_names_count_as_one_file(laptop: Checkout) -> None:
     assert started(laptop) == {"web"}
 
 
+def test_remove_orphans_forgets_a_renamed_file(laptop: Checkout) -> None:
+    write_file(laptop, "production.yaml", "web", "mailer")
+    run(laptop, "up -d -f production.yaml")
+    (laptop.directory / "production.yaml").rename(laptop.directory / "compose.yaml")
+    run(laptop, "up -d --remove-orphans")
+    write_file(laptop, "compose.yaml", "web")
+    run(laptop, "up -d")
+    assert started(laptop) == {"web"}
+
+
+def test_dropped_secret_is_removed_unless_a_staying_service_uses_it(laptop: Checkout) -> None:
+    def with_secret(key: str) -> str:
+        return f"services: {{{key}: {{image: app, secrets: [{key}]}}}}\nsecrets: {{{key}: {{environment: KEY}}}}"
+
+    laptop.write({"compose.yaml": with_secret("web"), "second.yaml": f"name: shop\n{with_secret('grafana')}"})
+    laptop.shoal("env set KEY=value")
+    run(laptop, "up -d")
+    run(laptop, "up -d -f second.yaml")
+    run(laptop, "compose -f second.yaml stop")
+    write_file(laptop, "compose.yaml", "web")
+    run(laptop, "up -d")
+    secrets = laptop.cluster.world.view.all(Secret)
+    assert [secret.spec.name.startswith("shop_grafana") for secret in secrets if not secret.pending_delete] == [True]
+
+
+def test_followed_commit_matches_the_unrecorded_deploy_of_a_clone(laptop: Checkout) -> None:
+    url = laptop.cluster.push("shop", {"compose.yaml": declare("web")})
+    commit_to(laptop, url, "web", "mailer")
+    run(laptop, "up -d")
+    forget_file_sets(laptop)
+    laptop.shoal(f"stack follow -p shop {url}")
+    run(laptop, "stack sync shop")
+    assert started(laptop) == {"web"}
+
+
 def test_piped_files_do_not_remove_each_others_services(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
     for key in ("web", "grafana"):
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(declare(key).encode())))
@@ -263,6 +298,7 @@ def test_checkout_without_the_deployed_commit_cannot_remove_its_services(laptop:
     repository.commit({"compose.yaml": declare("web", "mailer")})
     run(laptop, "up -d")
 
+    laptop.shoal("stack strict on")
     assert "mailer" in run(clone, "up -d", code=1)
     assert started(clone) == {"web", "mailer"}
 

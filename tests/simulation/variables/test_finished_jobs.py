@@ -361,3 +361,27 @@ def test_restore_file_is_not_the_main_project_of_a_swarm_stack(laptop: Checkout)
     run(laptop, "stack deploy -c stack.yaml shop")
     run(laptop, "up -d -f seed.yaml")
     assert "seed" not in list_started(laptop, "compose -p shop restart")
+
+
+@pytest.mark.parametrize(
+    ("links", "commands"),
+    [
+        ("[store]", ["up -d -f restore.yaml"]),
+        ("[]", ["up -d -f compose.yaml -f restore.yaml", "up -d"]),
+        ("[]", ["up -d -f compose.yaml -f restore.yaml restore"]),
+        ("[store]", ["up -d -f restore.yaml", "down", "env set KEY=second --apply"]),
+    ],
+)
+def test_helper_server_never_reruns_the_job_of_a_restore_file(shop: Checkout, links: str, commands: list[str]) -> None:
+    restore = f"load: {{image: migrate, links: {links}, {KEY}}}"
+    shop.write({"restore.yaml": f"name: shop\nservices: {{store: {{image: app, restart: always}}, {restore}}}"})
+    for command in commands:
+        run(shop, command)
+    for command in ("env set KEY=third --apply", *WITHOUT_FILES):
+        assert "load" not in list_started(shop, command), command
+
+
+def test_second_files_job_reruns_with_its_independent_server(shop: Checkout) -> None:
+    shop.write({"second.yaml": "name: shop\nservices: {grafana: {image: app}, provision: {image: migrate}}"})
+    run(shop, "up -d -f second.yaml")
+    assert "provision" in list_started(shop, "compose -p shop restart")

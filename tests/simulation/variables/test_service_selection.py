@@ -139,6 +139,11 @@ def test_second_file_clashes_only_with_what_it_would_take_over(shop: Checkout, s
     assert (f"`shoal service rm shop_{clashing}`" in output) == bool(clashing)
 
 
+def test_unknown_writer_gets_a_warning(shop: Checkout) -> None:
+    write_second_file(shop, "image: app, volumes: ['rows:/rows']")
+    assert "extra can write to the files of db" in run(shop, "up -d -f second.yaml")
+
+
 def test_named_deploy_of_a_renamed_data_store_clashes_with_its_orphan(shop: Checkout) -> None:
     shop.write({"compose.yaml": APPLICATION.replace("db:", "postgres:", 1).replace("[db]", "[postgres]")})
     assert "postgres would start a second server on the files of db" in shop.shoal("up -d postgres", 15)
