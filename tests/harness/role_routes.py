@@ -38,7 +38,7 @@ _CHANGE_STACKS = [
     f"(POST|DELETE) {_CLUSTER}/(stacks|previews)/*",
     f"DELETE {_STACK}/services",
     f"GET {_STACK}/(builds/*|images|paths|platforms|variables/values)",
-    f"POST {_STACK}/(builds/*/cancel|down(/plan)?|images|rollback|run|strict|sync|variables(/apply|/import)?)",
+    f"POST {_STACK}/(builds/*/cancel|down(/plan)?|images|rollback|run|selection|strict|sync|variables(/apply|/import)?)",
     "POST /shoal/v1/stacks/*/files/(check|combine)",
     "POST /dashboard/project",
 ]
