@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -79,7 +79,7 @@ from manager.stacks.volumes.volume_removal import is_held_by
 from manager.stacks.volumes.volumes_from import order_owners_first, with_owner_versions
 from manager.state.overlay_view import UncommittedChangesView, view_after_changes
 from manager.state.previews.previews import find_group_of_stack
-from manager.state.references import STORED_RESOURCE_TYPES, ResourceKind, find_references
+from manager.state.references import STORED_RESOURCE_TYPES, find_references
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.network_names import SpecOrigin
 from manager.state.services.rerun_decision import SkipReason, describe_skipped_jobs
@@ -499,10 +499,13 @@ class _DeployPlanner:
             return without_rerun(self._view, plan, existing)
         return plan
 
-    def _remove_orphans(self, kind: ResourceKind, requests: Iterable[dict[str, Any]], spared: Collection[str]) -> None:
+    def _remove_orphans(
+        self, kind: Literal["network", "secret", "config"], requests: Iterable[dict[str, Any]], spared: Collection[str]
+    ) -> None:
         """Mark the objects that neither the project nor a `spared` service has. A control loop deletes them when they are unused."""
         names = {request["Name"].lower() for request in requests}
-        for object in self._view.all(STORED_RESOURCE_TYPES[kind]):
+        object_type: type[Any] = STORED_RESOURCE_TYPES[kind]
+        for object in self._view.all(object_type):
             owned = object.spec.labels.get(STACK_LABEL) == self._stack_name and not object.pending_delete
             if not owned or object.spec.name.lower() in names:
                 continue
