@@ -289,7 +289,7 @@ STACK = {
     "rm": CommandEntry(f"{_STACK}.manage:rm", "Remove stacks"),
     "rollback": CommandEntry(f"{_STACK}.revisions:rollback", "Roll back a stack to an earlier revision"),
     "services": CommandEntry(f"{_STACK}.manage:services", "List the services of a stack"),
-    "strict": CommandEntry(f"{_STACK}.strict:strict", "Make scripts as careful with a stack as a terminal is"),
+    "strict": CommandEntry(f"{_STACK}.strict:strict", "Choose whether a stack's deploys stop to prevent harm"),
     "sync": CommandEntry(f"{_STACK}.sync:sync", "Deploy the latest commit of a followed repository now"),
     "webhook": CommandEntry(_with_aliases(STACK_WEBHOOK, remove="rm"), "Manage the webhook of a followed stack"),
 }

@@ -28,9 +28,8 @@ from cli.show.status_area import StatusLines
 from cli.show.tasks import IdToNameResolver
 from cli.stack.build.images import FullImagePlan
 from cli.stack.checkout.shared_images import find_image_building_services
-from cli.stack.checks.finding import Finding
 from cli.stack.checks.registry import DeployMode
-from cli.stack.confirm.target import check_remote_target
+from cli.stack.confirm.target import confirm_remote_target
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
 from cli.stack.watch.monitor import DeploymentMonitor
@@ -246,9 +245,9 @@ class FileWatchSession:
                 syncer.start_sync(changes.pending_since(syncer.synced_sequence, syncer.start_sequence))
 
 
-def check_watch_target(session: CliSession, project: ComposeProject) -> list[Finding]:
+def confirm_watch_target(session: CliSession, project: ComposeProject) -> None:
     action = f"syncs your edits to stack {project.name}"
-    return check_remote_target(session, action, project.compose, yes=project.is_confirmed)
+    confirm_remote_target(session, action, project.compose, yes=project.is_confirmed)
 
 
 def create_watch_session(

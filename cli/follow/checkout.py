@@ -44,7 +44,7 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
                 _deploy(client, job, events)
     except DeployStopped as stop:
         advice = f"Nothing was changed. If this is intended, run `shoal stack sync --yes {job['stack']}`."
-        events.send_error("\n".join([*stop.reasons, advice]), is_blocked=True, warnings=stop.summary)
+        events.send_error("\n".join([*stop.harms, advice]), is_blocked=True, warnings=stop.summary)
     except ForeignPlatformError as error:
         events.send_error(error.message, needed_platform=error.platform)
     except MissingComposeFile as error:

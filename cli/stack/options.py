@@ -14,9 +14,6 @@ from cli.flags.types import OptionValueType
 from cli.names.arguments import names_argument
 from cli.session import CliSession, ProjectFlags
 
-origin_yes_option = click.option(
-    "-y", "--yes", is_flag=True, help="Continue even if the stack was deployed from other files"
-)
 remove_orphans_option = click.option(
     "--remove-orphans",
     is_flag=True,

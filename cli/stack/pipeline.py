@@ -14,16 +14,17 @@ from typing import TYPE_CHECKING, Any
 from cli.api.errors import ApiError, CliError
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import ComposeProject
+from cli.consent import require_consent
 from cli.stack.build.plan import ImagePlan, ProjectImages
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.directory_record import record_directory
 from cli.stack.checkout.variables import fetch_stored_variables
-from cli.stack.checks.finding import Finding
+from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.registry import CHECKS, DeployMode
 from cli.stack.commit.commit import CommitOptions, DeploymentSender
-from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice, with_terminal_default
+from cli.stack.commit.plan import read_stops
 from cli.stack.commit.request import with_notes
-from cli.stack.confirm.confirmation import Confirmation, list_notes, report_plan_findings
+from cli.stack.confirm.confirmation import Confirmation, list_notes, list_stops
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack, Forecast
 from cli.stack.previews import check_preview_not_removed, register_preview
@@ -55,7 +56,8 @@ class Deploy:
         self._is_preview = bool(project.compose.preview_group)
         self._mode = mode
         self._findings: list[Finding] = []
-        self.confirmation = confirmation or Confirmation(yes=project.is_confirmed or self._is_preview)
+        is_strict = project.compose.variables.stored.is_strict
+        self.confirmation = confirmation or Confirmation(yes=project.is_confirmed, is_strict=is_strict)
 
         self._checkout = Checkout(project)
         self._stack = self._read_stack()
@@ -75,18 +77,18 @@ class Deploy:
                     if check.applies(self._mode, self._checkout, self._stack):
                         self._findings += check.find(self._checkout, self._stack)
         except CliError:
-            self.confirmation.report(self._findings)  # an incomplete checkout often explains the error
+            self.confirmation.warn(self._findings)
             raise
         return self._findings
 
     def confirm(self, find_more: Callable[[], list[Finding]] = list) -> None:
-        """Check, and ask at most once. `find_more` adds the command's own findings, unless the checks have stopped it."""
+        """Check, and ask at most once. `find_more` adds the command's own findings, unless the checks have found an error."""
         if self._is_preview and self._stack.sent_project:  # its conflicts come before any registration or build
             self._sender.plan(self._images.predict(), resolves_images=False)
         findings = self.check()
-        self.confirmation.raise_if_stopped(findings)
+        self.confirmation.raise_errors(findings)
         findings = [*findings, *find_more()]
-        self.confirmation.confirm(findings, self._find_moved_tags(findings))
+        self.confirmation.confirm([*findings, *self._predict_stops(findings)])
 
     def build_and_commit(self, fields: Mapping[str, Any] | None = None) -> Plan:
         """Call it after `confirm`. `fields` are added to the Deployment."""
@@ -108,22 +110,30 @@ class Deploy:
             except ApiError as error:
                 if error.code == ErrorCode.STALE_REVISION:
                     self._check_again()
-                elif moved_tags := read_moved_tags(error):
-                    self.confirmation.confirm([], moved_tags)
+                elif stops := read_stops(error):
+                    self.confirmation.confirm([Finding(stop, Severity.STOP) for stop in stops])
                 else:
                     raise
         return self._commit(images, fields)
 
     def plan(self, *, resolves_images: bool = True) -> Plan:
         """Check, and return the plan without building or changing anything."""
-        report_plan_findings(self.check())
+        self.confirmation.raise_errors(self.check())
         self._record_directory()
-        return self.predict_plan(resolves_images=resolves_images)
+        try:
+            plan = self.predict_plan(resolves_images=resolves_images)
+        except CliError:
+            self.confirmation.warn(self._findings)
+            raise
+        if stops := [*list_stops(self._findings), *plan.get("Stops", ())]:
+            require_consent(stops, yes=True)
+            plan["Stops"] = stops
+        return plan
 
     def predict_plan(self, *, resolves_images: bool = True) -> Plan:
         """Return the plan with the notes of the last check."""
         plan = self._sender.plan(self._images.predict(), resolves_images=resolves_images)
-        notes = [finding.text for finding in self._findings if finding.in_plan]
+        notes = list_notes(self._findings, with_repeats=True)
         return self._images.annotate(with_notes(plan, notes))
 
     def _read_stack(self) -> DeployedStack:
@@ -142,29 +152,23 @@ class Deploy:
         self._stack = self._read_stack()
         self.confirmation.confirm(self.check())
 
-    def _find_moved_tags(self, findings: list[Finding]) -> list[str]:
-        """A dry run resolves the tags. If neither a question nor a build precedes it, the commit does that instead."""
-        if self._asks_about_tags and (self.confirmation.would_ask(findings) or self._images.has_pending_builds):
-            return self._sender.find_moved_tags(self._images.predict())
-        return []
+    def _predict_stops(self, findings: list[Finding]) -> list[Finding]:
+        """A dry run finds the managers' stops. If no question, build or upload precedes it, the commit does that instead."""
+        if not (self.confirmation.needs_consent(findings) or self._images.has_pending_builds or self._stack.path_plan):
+            return []
+        return [Finding(stop, Severity.STOP) for stop in self._sender.predict_stops(self._images.predict())]
 
     def _commit(self, images: ProjectImages, fields: Mapping[str, Any]) -> Plan:
         self._record_directory()
         records = {"BuildInputs": images.build_inputs, "BuildFiles": images.build_files}
         body = {**self._sender.encode(images.built), **records, **fields}
-        if self.confirmation.can_ask:
-            body = with_terminal_default(body, self.confirmation.follows_moved_tags)
-        if self._asks_about_tags:
-            body = with_tag_choice(body, self.confirmation.follows_moved_tags)
+        if not self._options.body:  # as in Swarm, the managers never stop `stack deploy`
+            body["AcceptedStops"] = self.confirmation.passed
         return with_notes(self._sender.commit(body), list_notes(self._findings))
 
     def _record_directory(self) -> None:
         if self._stack.path_plan:
             record_directory(self._checkout.project)
-
-    @property
-    def _asks_about_tags(self) -> bool:
-        return self._options.asks_about_tags and self.confirmation.can_ask
 
     @property
     def _sender(self) -> DeploymentSender:

@@ -91,7 +91,7 @@ class StoredVariables(NamedTuple):
     - `preview_group`: set if the stack is a preview, whose `values` then include the inherited ones.
     - `is_preview_group`: the name is that of a group, and not of a stack.
     - `is_preview_removing`: the response describes a former preview of this name, which is being removed.
-    - `is_strict`: the stack has the setting of common/strict.py. A preview never has it.
+    - `is_strict`: see manager/stacks/strict.py.
     - `checked_paths`: see manager/stacks/paths/checked_paths.py.
     - `access_error`: why the user cannot read the variables. Only the client fills it in.
     """
@@ -111,7 +111,7 @@ class StoredVariables(NamedTuple):
     preview_group: str = ""
     is_preview_group: bool = False
     is_preview_removing: bool = False
-    is_strict: bool = False
+    is_strict: bool = True
     checked_paths: Mapping[str, bool] = {}
     access_error: str = ""
 

@@ -70,7 +70,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
     model.StackVariables: StoredKind(
         pinned_name="Variables",
         label="stack variables",
-        audited=("variables", "is_strict"),
+        audited=("variables", "is_lenient"),
         encrypted=("variables.sealed", "variables.sealed_expressions", "sealed_sources"),
     ),
     model.PreviewGroup: StoredKind(label="preview groups", audited=("spec",)),

@@ -176,6 +176,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `accepted_differences`: the texts of the ImportDifferences that the user has accepted.
     - `checked_revisions`: the revision IDs in the responses that the client has checked, or "" for no stack. Each must be current.
     - `build_files`: the `files` of the ImageBuild, for each service that this deploy has built.
+    - `accepted_stops`: the texts of the plan's stops that the user has accepted (manager/stacks/deploys/stops.py).
     - `describes_bases`: add the facts about base images to the plan, because builds follow.
     """
 
@@ -222,6 +223,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     checked_paths: dict[str, bool] = {}
     describes_bases: bool = False
     files: CommandFiles | None = None
+    accepted_stops: list[str] | None = None
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

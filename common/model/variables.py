@@ -73,15 +73,16 @@ class StackVariables(Object, frozen=True, kw_only=True):
     unset_at_removal: list[str] = []  # the variables that the stack referred to, but had no value for, at `shoal down`
     empty_files: list[str] = []  # the env files that were imported without variables, which a checkout can lack
     removed_services: list[RemovedService] = []  # see manager/stacks/services/removed_services.py
-    is_strict: bool = False  # see common/strict.py
+    is_strict: bool = False  # only 0.8.0 reads it
     checked_paths: dict[str, bool] = {}  # see manager/stacks/paths/checked_paths.py
     unapproved_keys: list[str] | None = None  # those that deploy users have set or removed, or None if unknown
+    is_lenient: bool = False  # see manager/stacks/strict.py
 
     @property
     def is_empty(self) -> bool:
         has_records = self.sealed_sources or self.removed_services or self.unapproved_user
         has_accepted_paths = any(self.checked_paths.values())
-        return not (self.variables or self.empty_files or self.is_strict or has_records or has_accepted_paths)
+        return not (self.variables or self.empty_files or self.is_lenient or has_records or has_accepted_paths)
 
 
 class VariablesUpdate(Spec, frozen=True, kw_only=True):

@@ -62,6 +62,7 @@ class Plan(TypedDict):
     Steps: list[Step]
     Revision: NotRequired[int]
     Notes: NotRequired[list[str]]
+    Stops: NotRequired[list[str]]
     Moves: NotRequired[list[PlannedMoveJson]]
     IndirectRestarts: NotRequired[dict[str, int]]  # the notes explain them
     HasVolumeScope: NotRequired[bool]  # a removal has applied the VolumeScope
@@ -83,4 +84,4 @@ class DeployErrorJson(TypedDict):
 
     message: str
     Faults: NotRequired[list[ComposeErrorJson]]
-    MovedTags: NotRequired[Sequence[str]]
+    Stops: NotRequired[Sequence[str]]

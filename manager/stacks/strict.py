@@ -1,4 +1,7 @@
-"""Reads and changes a stack's strict setting (common/strict.py), which is stored with its variables."""
+"""Reads and changes a stack's strict setting, which is stored with its variables.
+
+Every stack is strict, except for previews. Turning that off stores a --yes for its deploys (cli/stack/confirm/confirmation.py).
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 def is_stack_strict(view: StoreView, name: str) -> bool:
     record = find_variables_record(view, name)
-    return record is not None and record.is_strict and not _is_preview_or_group(view, name)
+    return not (record and record.is_lenient) and not _is_preview_or_group(view, name)
 
 
 def set_stack_strict(view: StoreView, name: str, *, is_strict: bool) -> list[Change]:
@@ -24,7 +27,7 @@ def set_stack_strict(view: StoreView, name: str, *, is_strict: bool) -> list[Cha
         return []
 
     record = find_stack_variables(view, name) or create_variables_record(view, name)
-    record = replace(record, is_strict=is_strict)
+    record = replace(record, is_lenient=not is_strict, is_strict=is_strict)
     return [DeleteObject(record) if record.is_empty else PutObject(record)]
 
 

@@ -177,11 +177,6 @@ def _check_names_available(view: StoreView, group: str) -> None:
         raise Conflict(
             f"the name {group} is reserved for preview {owner}: deploy that with `shoal up -p {owner}`, or choose another name"
         )
-    if any(record.is_strict for record in view.find(StackVariables, "name", group)):
-        raise Conflict(
-            f"cannot create preview group {group}: a stack of that name is strict. "
-            f"Choose another name, such as {group}-pr, or run `shoal stack strict off {group}`"
-        )
     if _has_stack_data(view, group):
         raise Conflict(
             f"cannot create preview group {group}: a stack of that name has services, volumes or variables. "

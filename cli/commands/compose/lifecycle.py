@@ -11,6 +11,7 @@ from cli.api.urls import object_path
 from cli.commands.compose.containers import list_project_containers
 from cli.commands.service.scale import parse_scale, scale_services
 from cli.compose.find import ProjectLoader
+from cli.consent import yes_option
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.names.actions import stop_services_and_wait, wait_task_exit_codes
@@ -36,7 +37,7 @@ from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.down.teardown import remove_services
 from cli.stack.down.volume_scope import read_volume_scope
 from cli.stack.load import load_and_announce_project
-from cli.stack.options import origin_yes_option, project_options_from, remove_orphans_option, service_options
+from cli.stack.options import project_options_from, remove_orphans_option, service_options
 from cli.stack.pipeline import Deploy
 from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from common.compose.names import SERVICE_ID_LABEL
@@ -52,7 +53,7 @@ _services_argument = names_argument("SERVICE", required=False)
 @click.option("--pull", type=click.Choice(PULL_POLICIES), help="Override the pull_policy of the services")
 @click.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
 @remove_orphans_option
-@origin_yes_option
+@yes_option
 @service_options
 @click.pass_obj
 def create(

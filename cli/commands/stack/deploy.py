@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
-from cli.api.urls import stack_api_path
+from cli.api.errors import CliError
 from cli.compose.committed_files import CommittedFileReader
 from cli.compose.diagnostics import print_compose_warnings, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectFiles
@@ -46,7 +45,6 @@ from common.previews import parse_preview_name
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan
-    from common.responses.stacks import StrictJson
 
 RESOLVE_IMAGE_MODES = ("always", "changed", "never")
 Service = dict[str, Any]  # API representation
@@ -101,7 +99,6 @@ def deploy(
         check_stack_name(name)
         project, contents = normalize_project(compose), read_secrets_and_configs(compose)
     announce_remote_target(session, "Stack", name)
-    _warn_if_strict(client, name)
     images = {key: str(service.get("image") or "") for key, service in project["services"].items()}
     if resolve_image == "changed":
         deployed = {
@@ -136,15 +133,6 @@ def deploy(
     if not detach:
         warn_about_unreachable_services(client, name, [service["Spec"]["Name"] for service in services])
     print_preview_summary(client, ComposeProject(name, compose))
-
-
-def _warn_if_strict(client: DaemonClient, stack: str) -> None:
-    try:
-        setting: StrictJson = client.get(stack_api_path(stack, "strict"))
-    except ApiError:  # the deploy reports the cause
-        return
-    if setting["Strict"]:
-        echo(f"WARNING: stack {stack} is strict, but that does not cover `stack deploy`. Use `shoal up`.", err=True)
 
 
 def _load_for_stack(client: DaemonClient, stack: str, files: tuple[str, ...]) -> MergedComposeFiles:

@@ -84,8 +84,8 @@ def history(session: CliSession, log: bool, number: int | None, form: str, no_tr
     print_list(entries, _COLUMNS, _choose_columns(entries), form=form, trunc=not no_trunc, minor=minor, raw=_raw_entry)
     if not form:
         _print_messages(entries)
-    if stack["Strict"]:
-        echo(f"Stack {name} is strict", err=True)
+    if not stack["Strict"]:
+        echo(f"Stack {name} is not strict", err=True)
     if follow := stack.get("Follow"):
         is_named = follow.get("ExplicitPath") or "Path" in follow  # the default is omitted
         project = follow.get("Path", "compose.yaml") if is_named else "the project"

@@ -24,13 +24,13 @@ _STATES = ("on", "off")
 
 
 @click.command(
-    cls=ShoalCommand, usage="[on|off] [STACK]", examples=["shoal stack strict on", "shoal stack strict shop"]
+    cls=ShoalCommand, usage="[on|off] [STACK]", examples=["shoal stack strict off staging", "shoal stack strict shop"]
 )
 @stack_name_option
 @names_argument("STACK", required=False)
 @click.pass_obj
 def strict(session: CliSession, project: str | None, names: tuple[str, ...]) -> None:
-    """In a strict stack, scripts and followed commits get the careful outcome that a terminal has by default.
+    """Every stack is strict. With off, its deploys and followed commits go ahead as with --yes, which suits staging.
 
     The setting can precede the first deploy, and outlasts `shoal down`. Without on or off, the command prints it.
     """
@@ -60,11 +60,7 @@ def _split_arguments(arguments: tuple[str, ...]) -> tuple[str | None, str | None
 def _change_setting(session: CliSession, stack: str, *, is_strict: bool) -> None:
     announce_remote_target(session, "Stack", stack)
     session.client.post(stack_api_path(stack, "strict"), enabled=str(is_strict).lower())
-    if not is_strict:
-        print(f"Stack {stack} is not strict.")
-        return
-
-    print(f"Stack {stack} is strict.", flush=True)
+    print(f"Stack {stack} is {'strict' if is_strict else 'not strict'}.", flush=True)
     _warn_if_misspelled(session.client, stack)
 
 

@@ -9,7 +9,6 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
@@ -17,6 +16,7 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, CliError, SilentExit
 from cli.compose.find import ComposeProject, ProjectLoader, find_service_key
+from cli.consent import yes_option
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.typed import read_options
@@ -43,7 +43,6 @@ from cli.stack.deployed.prefetch import prefetch_deploy_state
 from cli.stack.down.teardown import remove_stack
 from cli.stack.load import load_and_announce_project, open_server_env
 from cli.stack.options import (
-    origin_yes_option,
     project_options,
     project_options_from,
     remove_orphans_option,
@@ -168,7 +167,7 @@ class _Deployed(NamedTuple):
 @click.option("--json", "as_json", is_flag=True, help="Print the plan as JSON instead of showing progress")
 @show_values_option
 @click.option("-w", "--watch", is_flag=True, help="Watch files and apply the develop.watch rules when they change")
-@origin_yes_option
+@yes_option
 @click.pass_obj
 def up(session: CliSession, /, **given: Any) -> None:
     """Builds the images, pushes them to the cluster's registry, deploys the stack and follows its logs.
@@ -252,7 +251,7 @@ def _choose_commit_options(project: ComposeProject, options: UpOptions) -> Commi
     fields: dict[str, Any] = {"RenewVolumes": options.renew_anon_volumes}
     if recreated := options.select_recreated(_selected_services(project)):
         fields["Recreate"] = recreated
-    return CommitOptions(fields, no_start=options.no_start, asks_about_tags=True)
+    return CommitOptions(fields, no_start=options.no_start)
 
 
 def _confirm(session: CliSession, deploy: Deploy, project: ComposeProject, options: UpOptions) -> dict[str, Any]:
@@ -266,16 +265,17 @@ def _confirm(session: CliSession, deploy: Deploy, project: ComposeProject, optio
             sys.stdout.flush()
         if differences := list_unaccepted_differences(plan):
             accepted["AcceptedDifferences"] = differences
-        return review_import(plan, yes=options.yes, can_prompt=deploy.confirmation.can_ask and not options.as_json)
+        return review_import(plan)
 
     if options.import_project:
         deploy.confirm(review)
-    elif options.watch:
-        from cli.develop.session import check_watch_target
+        return accepted
 
-        deploy.confirm(partial(check_watch_target, session, project))
-    else:
-        deploy.confirm()
+    if options.watch:
+        from cli.develop.session import confirm_watch_target
+
+        confirm_watch_target(session, project)
+    deploy.confirm()
     return accepted
 
 

@@ -8,7 +8,7 @@ import click
 
 from cli.api.errors import EXIT_INTERRUPTED, SilentExit
 from cli.compose.find import ProjectLoader
-from cli.develop.session import check_watch_target, create_watch_session
+from cli.develop.session import confirm_watch_target, create_watch_session
 from cli.flags.command import ShoalCommand
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
@@ -43,7 +43,8 @@ def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, yes: bo
     images = FullImagePlan(node, project, StatusLines(project.only or project.compose["services"], quiet=quiet))
     mode = DeployMode.WATCH_START if no_up else DeployMode.WATCH_START | DeployMode.FILES
     deploy = Deploy(node, project, images, mode=mode)
-    deploy.confirm(lambda: check_watch_target(session, project))
+    confirm_watch_target(session, project)
+    deploy.confirm()
     with create_watch_session(session, project, quiet=quiet, prune=prune) as watcher:
         plan = None
         if not no_up:

@@ -14,7 +14,7 @@ from common.project_paths import display_path
 def check_bind_mounts(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
     if stack.sent_project is None or stack.receives_paths:
         return []
-    return [Finding(note, Severity.NOTE, in_plan=True) for note in _list_notes(stack, checkout.project)]
+    return [Finding(note, Severity.NOTE) for note in _list_notes(stack, checkout.project)]
 
 
 def _list_notes(stack: DeployedStack, project: ComposeProject) -> list[str]:

@@ -20,12 +20,13 @@ def check_database_ports(checkout: Checkout, stack: DeployedStack) -> list[Findi
     if not ports or (stack.is_on_development_node and not stack.is_remote):
         return []
 
-    # A question would block the scripts that run on the server with a terminal.
-    first_severity = Severity.WARNING if stack.is_remote else Severity.ADVICE
     findings = []
     for port in ports:
-        severity = Severity.REMINDER if port in stack.published_database_ports else first_severity
-        findings.append(Finding(escape_control_chars(f"{port.describe()}: {port.suggest_remedy()}"), severity))
+        text = escape_control_chars(f"{port.describe()}: {port.suggest_remedy()}")
+        if port in stack.published_database_ports:
+            findings.append(Finding(text, Severity.NOTE, is_repeat=True))
+        else:
+            findings.append(Finding(text, Severity.STOP))
     return findings
 
 

@@ -7,24 +7,26 @@ from typing import NamedTuple
 
 
 class Severity(Enum):
-    """Selects what a finding does. With --yes, and in a plan, no finding asks, and only an ERROR stops."""
+    """Selects the outcome, which is the same on a terminal and in a script.
 
-    REMINDER = auto()  # an earlier deploy has reported it, so only a plan prints it
+    If there is a harmless path, such as keeping a service or its image, a command takes that instead, and notes it.
+    """
+
     NOTE = auto()  # is added to the plan's notes
-    ADVICE = auto()  # is printed as a warning, and never asks
-    QUESTION = auto()  # asks on a terminal, and is otherwise silent
-    WARNING = auto()  # asks on a terminal, and warns a script
-    STOP = auto()  # asks on a terminal, and stops a script
+    STOP = auto()  # needs the user's consent (cli/consent.py)
     ERROR = auto()  # always fails, like an invalid compose file
 
 
 class Finding(NamedTuple):
-    """Describes something that the user may not intend, and its remedy. With `in_plan`, a plan lists it in its notes.
+    """Describes something that the user may not intend, and its remedy.
 
-    `remedy` repeats the line of `text` that advises commands, which the dashboard leaves out.
+    - `remedy`: repeats the line of `text` that advises commands, which the dashboard leaves out.
+    - `is_repeat`: an earlier deploy has reported this note, so only a plan prints it.
+    - `needs_flag`: this stop applies even if the stack is not strict.
     """
 
     text: str
-    severity: Severity = Severity.WARNING
-    in_plan: bool = False
+    severity: Severity
     remedy: str = ""
+    is_repeat: bool = False
+    needs_flag: bool = False

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.checkout.secret_files import list_secret_files
-from cli.stack.checks.finding import Finding
+from cli.stack.checks.finding import Finding, Severity
 from cli.stack.deployed.stack import DeployedStack
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def check_local_secrets(checkout: Checkout, stack: DeployedStack) -> list[Findin
         file = checkout.files.at(path)
         if key in updated and not file.is_committed:
             text = f"The uncommitted file {file.name} would replace {key}, which another checkout deployed."
-            findings.append(Finding(text, in_plan=True))
+            findings.append(Finding(text, Severity.STOP))
     return findings
 
 

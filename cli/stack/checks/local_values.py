@@ -10,7 +10,7 @@ from typing import NamedTuple
 from cli.compose.find import ComposeProject
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.settings import Setting
-from cli.stack.checks.finding import Finding
+from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.guard.last_deploy import LastDeploy
 from cli.stack.deployed.stack import DeployedStack
 from common.compose.variables import (
@@ -59,7 +59,7 @@ def check_local_values(checkout: Checkout, stack: DeployedStack) -> list[Finding
     reason = "has stored variables" if project.compose.variables.stored.values else "was deployed from another checkout"
     heading = f"Stack {project.name} {reason}, but these local values would change it:"
     remedy = "Store the stack's values with `shoal env set` or `shoal env import`, and remove the others."
-    return [Finding("\n".join([heading, *lines, remedy]), remedy=remedy)]
+    return [Finding("\n".join([heading, *lines, remedy]), Severity.NOTE, remedy=remedy)]
 
 
 def _is_committed(checkout: Checkout, file: str) -> bool:

@@ -20,7 +20,7 @@ def check_missing_commit(checkout: Checkout, stack: DeployedStack) -> list[Findi
         return []
     if orphans := stack.removed_orphans:
         warning += f" This deploy removes {', '.join(orphans)}, which that commit may have added."
-    return [Finding(escape_control_chars(warning), Severity.STOP if orphans and stack.is_strict else Severity.WARNING)]
+    return [Finding(escape_control_chars(warning), Severity.STOP)]
 
 
 def _is_own_deploy(checkout: Checkout, stack: DeployedStack) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from cli.compose.find import ProjectFiles
 from cli.escape import escape_control_chars
 from cli.stack.checkout.origin import list_own_directories
-from cli.stack.checks.finding import Finding
+from cli.stack.checks.finding import Finding, Severity
 
 if TYPE_CHECKING:
     from common.responses.stacks import StackSummaryJson
@@ -20,7 +20,7 @@ def find_other_files(
     """`services` are those that the command "replaces" or "removes" (`verb`)."""
     takeover = _describe_takeover(deployed, stack, files.directory, services, verb)
     texts = (takeover, _describe_origin_change(deployed, stack, files))
-    return [Finding(escape_control_chars(text)) for text in texts if text]
+    return [Finding(escape_control_chars(text), Severity.NOTE) for text in texts if text]
 
 
 def _describe_origin_change(deployed: StackSummaryJson, stack: str, files: ProjectFiles) -> str:

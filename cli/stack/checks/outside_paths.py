@@ -14,7 +14,6 @@ from cli.stack.checks.finding import Finding, Severity
 from cli.stack.deployed.stack import DeployedStack
 from common.fs.local_git import find_work_tree
 from common.project_paths import display_path
-from common.strict import advise_strict
 
 if TYPE_CHECKING:
     from common.projectfiles.generation import FileDelivery, SentPath
@@ -35,10 +34,10 @@ def check_outside_paths(checkout: Checkout, stack: DeployedStack) -> list[Findin
     lines = [
         f"This would upload paths from outside {boundary} for the first time:",
         *sorted(f"  {display_path(each.path)} ({os.path.realpath(each.location)})" for each in outside),
-        _advise(project, stack),
+        _advise(project),
     ]
     text = "\n".join(map(escape_control_chars, lines))
-    return [Finding(text, Severity.STOP if stack.is_strict else Severity.WARNING)]
+    return [Finding(text, Severity.STOP, needs_flag=True)]
 
 
 def describe_checked_paths(project: ComposeProject, stack: DeployedStack) -> dict[str, bool]:
@@ -87,13 +86,11 @@ def _has_content(delivery: FileDelivery) -> bool:
     return any(entry.kind != DIRECTORY and entry.size for entry in delivery.listing.values())
 
 
-def _advise(project: ComposeProject, stack: DeployedStack) -> str:
+def _advise(project: ComposeProject) -> str:
     sentences = [
         "The cluster stores them unencrypted, and the stack's deploy users can read them. Pass keys as secrets instead."
     ]
     if project.keeps_deployed_files:  # `compose run` has no --yes, and records no revision
         command = f"shoal compose create --yes {' '.join(project.only)}"
         sentences.append(f"To accept them for one-off commands, run `{command}` once.")
-    if not (stack.is_strict or project.compose.preview_group):
-        sentences.append(advise_strict(stack.name, "stop such an upload"))
     return " ".join(sentences)

@@ -12,10 +12,8 @@ def check_project_files(_checkout: Checkout, stack: DeployedStack) -> list[Findi
     plan = stack.path_plan
     if plan is None:
         return []
-    texts = {
-        Severity.NOTE: plan.notes,
-        Severity.REMINDER: plan.reported_notes,
-        Severity.WARNING: plan.warnings,
-        Severity.STOP: plan.blockers,
-    }
-    return [Finding(escape_control_chars(text), level, in_plan=True) for level in texts for text in texts[level]]
+    return [
+        *(Finding(escape_control_chars(text), Severity.NOTE) for text in (*plan.notes, *plan.warnings)),
+        *(Finding(escape_control_chars(text), Severity.NOTE, is_repeat=True) for text in plan.reported_notes),
+        *(Finding(escape_control_chars(text), Severity.STOP) for text in plan.blockers),
+    ]

@@ -9,7 +9,6 @@ from cli.api.errors import CliError
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
 from cli.names.actions import request_start
 from cli.stack.checkout.checkout import Checkout
-from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
 from cli.stack.commit.plan import describe_removed_services
 from cli.stack.commit.request import DeploymentBody, build_deployment, send_deployment, with_notes
 from cli.stack.deployed.deployed_images import Image
@@ -32,7 +31,6 @@ class CommitOptions(NamedTuple):
     body: DeploymentBody | None = None
     one_off: Mapping[str, bool | str] | None = None
     no_start: bool = False
-    asks_about_tags: bool = False
     exit_code: int = EXIT_INVALID_COMPOSE
 
 
@@ -56,14 +54,14 @@ class DeploymentSender:
             body = {**body, "Images": {name: {} for name in body["Project"]["services"]} | body["Images"]}
         return self._send(body, dry_run=True)
 
-    def find_moved_tags(self, images: Mapping[str, Image]) -> list[str]:
-        if self._stack.sent_project is None:
+    def predict_stops(self, images: Mapping[str, Image]) -> list[str]:
+        """Return the stops that the managers can foresee without resolving images. The commit reports any others, and any error."""
+        if self._stack.sent_project is None or self._options.body:
             return []
         try:
-            self._send(with_tag_choice(self.encode(images), None), dry_run=True)
-        except CliError as error:
-            return read_moved_tags(error)  # a later step reports any other error
-        return []
+            return self.plan(images, resolves_images=False).get("Stops", [])
+        except CliError:
+            return []
 
     def commit(self, body: DeploymentBody) -> Plan:
         """Send the deployment and return its plan. The services that --no-recreate keeps are only started."""

@@ -96,19 +96,14 @@ def format_unaccepted_differences(plan: Plan) -> list[str]:
     return ["The import stops unless you accept these differences from the running project:", *lines] if lines else []
 
 
-def review_import(plan: Plan, *, yes: bool, can_prompt: bool) -> list[Finding]:
-    """Return the import's part of the question. Raises CliError if there are differences and no way to accept them."""
-    differences = list_unaccepted_differences(plan)
-    if yes:
-        return []
-    if can_prompt:
-        action = "accepts the differences, and imports the project" if differences else "imports the project"
-        return [Finding(f"This {action}. {_CONSEQUENCES}", Severity.QUESTION)]
-    if differences:
-        raise CliError(
-            f"stack {plan['Name']} would differ from the running project, as `shoal plan --import` shows. Nothing was "
-            "changed: use the same compose files as on the server, or accept the differences with --yes"
+def review_import(plan: Plan) -> list[Finding]:
+    """Stop an import that would differ from the running project."""
+    if list_unaccepted_differences(plan):
+        text = (
+            f"Stack {plan['Name']} would differ from the running project, as `shoal plan --import` shows. "
+            f"To avoid that, use the same compose files as on the server. {_CONSEQUENCES}"
         )
+        return [Finding(text, Severity.STOP, needs_flag=True)]
     return []
 
 

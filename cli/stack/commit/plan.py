@@ -103,3 +103,7 @@ def read_deploy_error(error: ApiError) -> DeployErrorJson:
     if isinstance(error.response_body, dict):
         return cast("DeployErrorJson", error.response_body)
     return {"message": error.reason}
+
+
+def read_stops(error: ApiError) -> list[str]:
+    return [*read_deploy_error(error).get("Stops", ())]

@@ -1,127 +1,75 @@
-"""Prints the findings of a command, and confirms them with one question."""
+"""Applies the outcome of a deploy's findings."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from cli.api.errors import CliError, SilentExit
+from cli.api.errors import CliError
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
-from cli.escape import echo, escape_control_chars, escape_controls_keep_newlines
-from cli.show.prompt import ask, ask_yes_or_no, confirm, is_interactive
+from cli.consent import Stopped, require_consent
+from cli.escape import escape_controls_keep_newlines
 from cli.stack.checks.finding import Finding, Severity
 
-_WARNINGS = (Severity.WARNING, Severity.STOP)
-_QUESTIONS = (Severity.QUESTION, *_WARNINGS)
-_DECLINED = "Nothing was changed."
-_TAG_RISK = "A new image may convert the service's data, which a rollback does not undo."
-_ACCEPT_ADVICE = "Nothing was changed. If this is intended, run `shoal up --yes` with the same options."
 
+class DeployStopped(Stopped):
+    """`summary` has the harms without their remedies."""
 
-class DeployStopped(CliError):
-    """A check has stopped a script that did not pass --yes. `summary` has the `reasons` without their remedies."""
-
-    def __init__(self, findings: Sequence[Finding]) -> None:
-        reasons = [*map(_format_warning, findings)]
-        super().__init__("\n".join([*reasons, _ACCEPT_ADVICE]))
-        self.reasons = reasons
-        self.summary = "\n".join(map(_format_without_remedy, findings))
+    def __init__(self, harms: Sequence[str], findings: Iterable[Finding]) -> None:
+        super().__init__(harms)
+        texts = (finding.text.removesuffix(f"\n{finding.remedy}") for finding in findings)
+        self.summary = escape_controls_keep_newlines("\n".join(texts))
 
 
 class Confirmation:
-    """Remembers what was shown, so that a check that runs again reports only what is new. With `yes`, it only warns."""
+    """Remembers the stops that were passed, so that a check that runs again reports only new ones.
 
-    def __init__(self, *, yes: bool) -> None:
+    A stack that is not strict has a stored --yes, which passes all stops except those with `needs_flag`.
+    """
+
+    def __init__(self, *, yes: bool, is_strict: bool = True) -> None:
         self._yes = yes
-        self._shown: set[Finding] = set()
+        self._is_strict = is_strict
+        self.passed: list[str] = []
         self.has_asked = False
-        self.follows_moved_tags: bool | None = None  # until the user has chosen
 
-    @property
-    def can_ask(self) -> bool:
-        return not self._yes and is_interactive()
+    def needs_consent(self, findings: Iterable[Finding]) -> bool:
+        return not all(map(self._is_allowed, self._list_new_stops(findings)))
 
-    def would_ask(self, findings: Sequence[Finding]) -> bool:
-        return self.can_ask and not self._shown.issuperset(_select(findings, *_QUESTIONS))
+    def confirm(self, findings: Sequence[Finding]) -> None:
+        """Raises CliError if the command has to stop, and SilentExit if the user declines."""
+        self.raise_errors(findings)
+        stops = self._list_new_stops(findings)
+        is_allowed = not self.needs_consent(stops)
+        try:
+            require_consent([stop.text for stop in stops], yes=is_allowed)
+        except Stopped as stopped:
+            raise DeployStopped(stopped.harms, stops) from None
+        self.passed += (stop.text for stop in stops)
+        self.has_asked |= not is_allowed
 
-    def confirm(self, findings: Sequence[Finding], moved_tags: Sequence[str] = ()) -> None:
-        """Pass `moved_tags` only if it `can_ask`.
-
-        Raises SilentExit if the user declines, and CliError if the command has to stop.
-        """
-        if not self.can_ask:
-            self.report(findings)
-            return
-        self.raise_if_stopped(findings)
-        self.report(_select(findings, Severity.ADVICE))
-
-        new = self._take_new(_select(findings, *_QUESTIONS))
-        warning = "\n".join(escape_controls_keep_newlines(finding.text) for finding in new)
-        if moved_tags:
-            self.follows_moved_tags = _ask_about_tags(warning, moved_tags)
-        elif warning:
-            confirm(False, warning, _DECLINED)
-        self.has_asked |= bool(warning or moved_tags)
-
-    def raise_if_stopped(self, findings: Sequence[Finding]) -> None:
-        if self._stops_script(findings) or _select(findings, Severity.ERROR):
-            self.report(findings)
-
-    def report(self, findings: Sequence[Finding]) -> None:
-        """Print the warnings without asking. Raises CliError if the command has to stop."""
-        warnings = self._take_new(_select(findings, Severity.ADVICE, *_WARNINGS))
-        if self._stops_script(findings):
-            raise DeployStopped(warnings)
-        for warning in warnings:
-            _warn(_format_warning(warning))
+    def raise_errors(self, findings: Sequence[Finding]) -> None:
         if errors := _select(findings, Severity.ERROR):
+            self.warn(findings)
             raise CliError(errors[0].text, EXIT_INVALID_COMPOSE)
 
-    def _stops_script(self, findings: Iterable[Finding]) -> bool:
-        return not self._yes and not is_interactive() and bool(_select(findings, Severity.STOP))
+    def warn(self, findings: Iterable[Finding]) -> None:
+        """Print the new stops of a command that changes nothing. An incomplete checkout, for example, often explains an error."""
+        require_consent([stop.text for stop in self._list_new_stops(findings)], yes=True)
 
-    def _take_new(self, findings: Iterable[Finding]) -> list[Finding]:
-        new = [finding for finding in dict.fromkeys(findings) if finding not in self._shown]
-        self._shown.update(new)
-        return new
+    def _list_new_stops(self, findings: Iterable[Finding]) -> list[Finding]:
+        return [stop for stop in _select(findings, Severity.STOP) if stop.text not in self.passed]
 
-
-def _format_warning(finding: Finding) -> str:
-    return escape_controls_keep_newlines(finding.text)
+    def _is_allowed(self, stop: Finding) -> bool:
+        return self._yes or not (self._is_strict or stop.needs_flag)
 
 
-def _format_without_remedy(finding: Finding) -> str:
-    remedy = escape_controls_keep_newlines(finding.remedy)
-    return _format_warning(finding).removesuffix(f"\n{remedy}")
+def list_notes(findings: Iterable[Finding], *, with_repeats: bool = False) -> list[str]:
+    return [note.text for note in _select(findings, Severity.NOTE) if with_repeats or not note.is_repeat]
 
 
-def _ask_about_tags(warning: str, moved_tags: Sequence[str]) -> bool:
-    """Return whether to use the new images. The same question confirms any `warning`."""
-    tags = "\n".join((*map(escape_control_chars, moved_tags), _TAG_RISK))
-    if not warning:
-        return ask_yes_or_no(f"{tags}\nUse the new image? Otherwise, the deploy continues with the current one.")
-
-    answer = ask(f"WARNING! {warning}\n{tags}\nContinue with the new image (y), or keep the current one (k)? [y/k/N]")
-    if answer not in ("y", "yes", "k", "keep"):
-        echo(_DECLINED, err=True)
-        raise SilentExit(1)
-    return answer in ("y", "yes")
+def list_stops(findings: Iterable[Finding]) -> list[str]:
+    return [stop.text for stop in _select(findings, Severity.STOP)]
 
 
-def report_plan_findings(findings: Sequence[Finding]) -> None:
-    """Print the findings that a plan does not list in its notes. Raises CliError for an error."""
-    printed = [finding for finding in findings if not finding.in_plan]
-    Confirmation(yes=True).report(printed)
-    for finding in _select(printed, Severity.REMINDER):
-        _warn(finding.text)
-
-
-def list_notes(findings: Iterable[Finding]) -> list[str]:
-    return [finding.text for finding in _select(findings, Severity.NOTE)]
-
-
-def _select(findings: Iterable[Finding], *severities: Severity) -> list[Finding]:
-    return [finding for finding in findings if finding.severity in severities]
-
-
-def _warn(text: str) -> None:
-    echo(f"WARNING: {text}", err=True)
+def _select(findings: Iterable[Finding], severity: Severity) -> list[Finding]:
+    return [finding for finding in findings if finding.severity is severity]

@@ -9,11 +9,12 @@ from collections.abc import Iterable
 
 from cli.api.client import DaemonClient
 from cli.compose.find import ProjectFiles
+from cli.consent import NOTHING_CHANGED
 from cli.endpoint import connection_variables
 from cli.escape import escape_control_chars
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
-from cli.stack.checks.finding import Finding, Severity
+from cli.stack.checks.finding import Finding
 from cli.stack.checks.other_origin import find_other_files
 from cli.stack.confirm.announce import describe_context
 from cli.stack.deployed.node import DeployTargetNode
@@ -28,23 +29,14 @@ def can_ask_about_target(session: CliSession, *, yes: bool) -> bool:
     return is_interactive() and not yes and not is_named
 
 
-def check_remote_target(
-    session: CliSession, action: str, compose: MergedComposeFiles | None, *, yes: bool
-) -> list[Finding]:
-    """Return a question if `action` changes a remote node that is not for development."""
+def confirm_remote_target(session: CliSession, action: str, compose: MergedComposeFiles | None, *, yes: bool) -> None:
+    """Ask if `action` changes a remote node that is not for development. Raises SilentExit if the user declines."""
     if not can_ask_about_target(session, yes=yes):
-        return []
+        return
     node = DeployTargetNode(session.client)
     is_remote = node.is_remote_for(compose) if compose else session.client.is_remote
-    if not is_remote or node.is_development:
-        return []
-    return [Finding(escape_control_chars(f"This {action} on {describe_context(session)}."), Severity.QUESTION)]
-
-
-def confirm_remote_target(session: CliSession, action: str, compose: MergedComposeFiles | None, *, yes: bool) -> None:
-    """Raises SilentExit if the user declines."""
-    for finding in check_remote_target(session, action, compose, yes=yes):
-        confirm(False, finding.text, "Nothing was changed.")
+    if is_remote and not node.is_development:
+        confirm(False, escape_control_chars(f"This {action} on {describe_context(session)}."), NOTHING_CHANGED)
 
 
 def check_removal_origin(

@@ -134,10 +134,6 @@ class DeployedStack:
         return self._project._replace(only=missing) if missing else None
 
     @property
-    def is_strict(self) -> bool:
-        return self._project.compose.variables.stored.is_strict
-
-    @property
     def is_remote(self) -> bool:
         """Whether the daemon is reached over the network."""
         return self._node.client.is_remote

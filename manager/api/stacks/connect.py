@@ -34,7 +34,7 @@ class ConnectRequest(FollowUpdate, frozen=True, kw_only=True):
 
     env_files: list[EnvFileUpload] = []
     values: dict[str, str] = msgspec.field(name="Set", default_factory=dict)
-    strict: bool = False
+    strict: bool = True
     author: str = msgspec.field(name="By", default="")
 
 

@@ -58,6 +58,7 @@ from manager.stacks.deploys.rollback import (
 )
 from manager.stacks.deploys.side_effects import with_side_effects
 from manager.stacks.deploys.stale_deploy import identify_revision
+from manager.stacks.deploys.stops import DeployStopped, check_stops_accepted
 from manager.stacks.gitops.builds import describe_sync_failure
 from manager.stacks.gitops.commit_role import describe_commit_role
 from manager.stacks.gitops.gitops import (
@@ -84,7 +85,6 @@ from manager.stacks.revisions import (
 from manager.stacks.rollbacks.rollback_variables import RollbackVariables
 from manager.stacks.selection.sources import derive_command_files
 from manager.stacks.services.base_images import describe_service_bases
-from manager.stacks.services.moved_tags import UnconfirmedTags
 from manager.stacks.services.one_off import OneOffOptions
 from manager.stacks.services.rerun import list_exited_services
 from manager.stacks.services.services import VolumeMismatch
@@ -353,6 +353,7 @@ class StacksApi(Endpoints):
                 return (), add_capacity_errors_to_plan(view, planned)
             changes = [*planned.changes]
             if deployment:
+                check_stops_accepted(planned.plan, deployment)
                 changes += record_deployed_builds(
                     view_for_caller(view, caller.current_caller()), planned.plan.name, deployment
                 )
@@ -368,9 +369,9 @@ class StacksApi(Endpoints):
             response = http.json_response(rejected, rejection.status)
             response.headers[ERROR_CODE_HEADER] = str(rejection.errors[0].code)
             return response
-        except UnconfirmedTags as question:
-            unconfirmed: DeployErrorJson = {"message": question.message, "MovedTags": question.descriptions}
-            return http.json_response(unconfirmed, question.status)
+        except DeployStopped as stop:
+            stopped: DeployErrorJson = {"message": stop.message, "Stops": stop.stops}
+            return http.json_response(stopped, stop.status)
 
     async def _commit_with_fresh_reports(
         self, build: Callable[[StoreView, bool], tuple[Sequence[Change], DeployPlan]]

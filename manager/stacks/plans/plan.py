@@ -68,6 +68,7 @@ class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     changed: bool
     steps: list[DeployPlanStep] = []
     notes: list[str] = []
+    stops: list[str] = []  # see manager/stacks/deploys/stops.py
     no_start: bool = False
     moves: list[PlannedMove] = []
     indirect_restarts: dict[str, int] = {}

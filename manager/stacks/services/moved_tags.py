@@ -23,7 +23,6 @@ from common.errors import Conflict
 from common.model import EPOCH, PinnedImage, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
 from common.specs.official_images import is_official_image
-from common.strict import advise_strict
 from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
@@ -128,7 +127,7 @@ def _keeps_image(view: StoreView, prepared: PreparedDeployment, spec: ServiceSpe
 def _warn_about_data_stores(view: StoreView, prepared: PreparedDeployment, followed: Sequence[MovedTag]) -> list[str]:
     if prepared.deployment.data_store_tags != KEEP_IF_STRICT or find_group_of_stack(view, prepared.name):
         return []
-    advice = advise_strict(prepared.name, "keep its digest")
+    advice = ""
     return [
         f"WARNING: service {tag.key} is a data store. Its new image may convert its data, which a rollback does not undo. {advice}"
         for tag in followed

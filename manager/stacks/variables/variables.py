@@ -240,7 +240,7 @@ def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vaul
 
 
 def _clear_record(record: StackVariables) -> Change:
-    if not record.is_strict:
+    if not record.is_lenient:
         return DeleteObject(record)
     return PutObject(replace(record, variables=[], scope=VariableScope(), unapproved_user=None, unset_at_removal=[]))
 

@@ -143,9 +143,10 @@ def _changed_variables(before: StackVariables | None, change: Change) -> list[st
     new = [] if isinstance(change, DeleteObject) else change.object.variables
     names = sorted({variable_key(variable.file, variable.name) for variable in {*old} ^ {*new}})
 
-    was_strict = before is not None and before.is_strict
-    if change.object.is_strict != was_strict:
-        names.append("strict: off" if was_strict else "strict: on")
+    was_lenient = before is not None and before.is_lenient
+    is_lenient = change.object.is_lenient and not isinstance(change, DeleteObject)
+    if is_lenient != was_lenient:
+        names.append("strict: on" if was_lenient else "strict: off")
     return names
 
 

@@ -46,14 +46,13 @@ def check_settings(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
                 changes.setdefault((change.setting, change.variable), change)
 
     emptied = []
-    for change in find_emptied_variables(checkout, last, is_strict=stack.is_strict):
+    for change in find_emptied_variables(checkout, last):
         key = (change.setting, change.variable)
         is_stopped = key in changes and changes[key].cause.stops_script and not changes[key].cause.is_note
         if is_stopped or change.setting.service in stack.kept_services or not _takes_effect(checkout, stack, change):
             continue
         emptied.append(change)
-        if stack.is_strict:  # otherwise, scripts keep the plan's note about it
-            changes.pop(key, None)
+        changes.pop(key, None)
     return _describe_by_cause([*changes.values(), *emptied])
 
 
@@ -99,6 +98,6 @@ def _describe_changes(cause: Cause, changes: Sequence[UnintendedChange]) -> Find
         cause.remedy,
     ]
     text = "\n".join(map(escape_control_chars, lines))
-    if cause.is_note:
-        return Finding(f"WARNING: {text}", Severity.NOTE, in_plan=True)
-    return Finding(text, Severity.STOP if cause.stops_script else Severity.WARNING, remedy=cause.remedy)
+    if cause.is_note or not cause.stops_script:
+        return Finding(f"WARNING: {text}", Severity.NOTE)
+    return Finding(text, Severity.STOP, remedy=cause.remedy)

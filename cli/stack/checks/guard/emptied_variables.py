@@ -9,17 +9,14 @@ from cli.stack.checkout.value_files import ValueRead
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
 from common.compose.variables import DOTENV, PROJECT_TEMPLATE
-from common.strict import advise_strict
 
 
-def find_emptied_variables(checkout: Checkout, last: LastDeploy, *, is_strict: bool) -> Iterator[UnintendedChange]:
+def find_emptied_variables(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
     """An empty value in the shell counts too, because that is how CI systems pass a secret that does not exist."""
     stack = checkout.project.name
     remedy = f"Export them again, or store them with `shoal env set -p {stack} NAME`."
-    if not is_strict:
-        remedy += f" {advise_strict(stack, 'stop such a deploy')}"
     reason = "This would empty variables that the last deploy took from its shell:"
-    cause = Cause(reason, remedy, stops_script=is_strict)
+    cause = Cause(reason, remedy)
 
     supplied = {name for names in last.supplied_by_object.values() for name in names}
     for read in checkout.reads.find_empty_interpolations(supplied):
