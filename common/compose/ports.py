@@ -6,6 +6,7 @@ from typing import Any
 
 from common.compose.keys import check_compose_keys
 from common.compose.values import as_str, parse_compose_value
+from common.notation.ports import parse_publish_flag
 from common.notation.service import parse_service_ports
 
 _PORT_KEYS = ("target", "published", "protocol", "mode", "host_ip", "policy", "health_port", "proxy_protocol")
@@ -22,3 +23,13 @@ def translate_ports(value: Any, where: str) -> list[dict[str, Any]]:
     )
     name = as_str(entry.get("name"), f"{where}.name")
     return [{**port, "Name": name} for port in ports] if name else ports
+
+
+def has_written_address(value: Any) -> bool:
+    """Return whether a valid entry names an address. That includes 0.0.0.0 and ::, which its PortConfigs omit."""
+    if isinstance(value, dict):
+        return bool(value.get("host_ip"))
+    text = str(value)
+    if "=" in text:
+        return "host-ip=" in text
+    return any(port.ip for port in parse_publish_flag(text))

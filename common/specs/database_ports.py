@@ -34,6 +34,10 @@ class DatabasePort(NamedTuple):
     target: int
     published: int  # 0 if it is assigned automatically
 
+    @property
+    def numbers(self) -> tuple[int, int]:
+        return self.target, self.published
+
     def describe(self) -> str:
         port = f"port {self.published}" if self.published else "an automatic port"
         return (
@@ -44,6 +48,9 @@ class DatabasePort(NamedTuple):
     def suggest_remedy(self) -> str:
         mapping = f"127.0.0.1:{self.published or self.target}:{self.target}"
         return f'remove the port or publish "{mapping}", and use `shoal port-forward {self.service} {self.target}`'
+
+    def suggest_consent(self) -> str:
+        return f'To publish it on purpose, write "0.0.0.0:{self.published or ""}:{self.target}"'
 
 
 def find_database_ports(service: str, ports: Iterable[Mapping[str, Any]]) -> list[DatabasePort]:

@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checks.client_mounts import check_bind_mounts
-from cli.stack.checks.database_ports import check_database_ports
 from cli.stack.checks.finding import Finding
 from cli.stack.checks.first_deploy_variables import check_defaulted_variables
 from cli.stack.checks.guard.check import check_settings
@@ -54,7 +53,6 @@ CHECKS = (
     Check(check_origin, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_missing_commit, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_defaulted_variables, DeployMode.UP | DeployMode.WATCH_START),
-    Check(check_database_ports, DeployMode.UP | DeployMode.ONE_OFF),
     Check(check_unfetched_files, DeployMode.UP | DeployMode.ONE_OFF, in_previews=True),
     Check(check_renamed_directory, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF),
     Check(check_project_files, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF, in_previews=True),

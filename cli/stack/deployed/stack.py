@@ -15,9 +15,7 @@ from cli.stack.checkout.command_files import fetch_selection
 from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.names import STACK_LABEL
-from common.compose.service_names import display_service_name
 from common.composefile.normalize import LocalNode
-from common.specs.database_ports import DatabasePort, find_database_ports
 
 if TYPE_CHECKING:
     from common.projectfiles.mounts import ProjectPathPlan
@@ -106,15 +104,6 @@ class DeployedStack:
         if project.only or project.keeps_deployed_services or project.remove_orphans:
             return []
         return self.require_selection()["Orphans"]
-
-    @property
-    def published_database_ports(self) -> list[DatabasePort]:
-        ports = []
-        for service in self.services:
-            endpoint = service["Spec"].get("EndpointSpec") or {}
-            name = display_service_name(service["Spec"]["Name"], service["Spec"].get("Labels") or {})
-            ports += find_database_ports(name, endpoint.get("Ports") or ())
-        return ports
 
     @property
     def kept_services(self) -> dict[str, Service]:

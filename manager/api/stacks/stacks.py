@@ -236,9 +236,14 @@ class StacksApi(Endpoints):
         prepared = await self._check_and_translate(DeployRequest(name, body, DeployMode.ONE_OFF, self._context.vault))
         detach, use_aliases = http.query_bool(request, "detach"), http.query_bool(request, "use-aliases")
         options = OneOffOptions(random_object_id()[:8], detach, use_aliases, request.query.get("name", ""))
-        return await self._plan_or_apply(
-            request, lambda view: plan_one_off(view, prepared, self._context.vault, options)
-        )
+
+        def build(view: StoreView) -> PlannedDeploy:
+            planned = plan_one_off(view, prepared, self._context.vault, options)
+            if not http.query_bool(request, "dry-run"):
+                check_stops_accepted(planned.plan, body)
+            return planned
+
+        return await self._plan_or_apply(request, build)
 
     async def roll_back(self, request: web.Request) -> web.Response:
         """Roll back to revision `to`, by default the last one that succeeded. After a `service update`, that is the current one."""

@@ -34,6 +34,7 @@ from manager.stacks.deploys.rollback import (
     release_restored_services,
 )
 from manager.stacks.deploys.skipped_jobs import find_jobs_to_skip, without_migration, without_rerun
+from manager.stacks.deploys.stops import find_stops
 from manager.stacks.history.serving import find_service_sources
 from manager.stacks.networks.local_networks import with_local_networks
 from manager.stacks.networks.networks import describe_outdated_networks, plan_network
@@ -203,6 +204,8 @@ def plan_deploy(
     changed = _has_effect(planner.steps)
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
+    if not is_from_history:
+        plan = replace(plan, stops=find_stops(view, prepared))
     return PlannedDeploy(plan, planner.changes, has_empty_volumes(detachments))
 
 
@@ -282,6 +285,7 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
     # A one-off command has to name its service, so that is no request for a newer release than its server has.
     prepared = prepared._replace(deployment=replace(prepared.deployment, dependencies=[key]))
     prepared = apply_moved_tag_policy(view, prepared)
+    requested = prepared  # the job's random name must not appear in a stop
     prepared = prepared._replace(
         deployment=replace(prepared.deployment, keep_networks=True),
         services={key: derive_one_off_spec(prepared.services[key], options)},
@@ -293,7 +297,7 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
     revision = stack.current_revision.number if stack else 0
     notes = [*describe_outdated_networks(view, prepared.translated.networks.values())]
     plan = DeployPlan(name=prepared.name, revision=revision, changed=True, steps=planner.steps, notes=notes)
-    return PlannedDeploy(plan, planner.changes)
+    return PlannedDeploy(replace(plan, stops=find_stops(view, requested)), planner.changes)
 
 
 class _DeployPlanner:
