@@ -195,10 +195,14 @@ def _check_names_available(view: StoreView, group: str) -> None:
         )
 
 
+def _has_only_strict_setting(record: StackVariables) -> bool:
+    return replace(record, is_lenient=False).is_empty
+
+
 def _has_stack_data(view: StoreView, name: str) -> bool:
     stacks = [*view.sizes(Service, "stack")]
     stacks += [stack.spec.name for stack in view.all(Stack)]
-    stacks += [variables.spec.name for variables in view.all(StackVariables)]
+    stacks += [record.spec.name for record in view.all(StackVariables) if not _has_only_strict_setting(record)]
     stacks += [stack for node in view.all(Node) for stack in node.description.volume_stacks]
     return name in map(str.lower, stacks)
 

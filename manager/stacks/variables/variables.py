@@ -240,9 +240,10 @@ def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vaul
 
 
 def _clear_record(record: StackVariables) -> Change:
-    if not record.is_lenient:
-        return DeleteObject(record)
-    return PutObject(replace(record, variables=[], scope=VariableScope(), unapproved_user=None, unset_at_removal=[]))
+    cleared = replace(
+        record, variables=[], empty_files=[], scope=VariableScope(), unapproved_user=None, unset_at_removal=[]
+    )
+    return DeleteObject(record) if cleared.is_empty else PutObject(cleared)
 
 
 def _follows_namesake(key: str, name: str, stored: VariableSet) -> bool:

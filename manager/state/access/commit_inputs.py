@@ -46,9 +46,8 @@ def approve_variables(view: StoreView, stack: Stack) -> list[Change]:
     record = next(iter(view.find(StackVariables, "name", stack.spec.name)), None)
     if record is None or not _find_user_of_variables(view, record):
         return []
-    if not (record.variables or record.empty_files or record.removed_services or record.is_lenient):
-        return [DeleteObject(record)]
-    return [PutObject(replace(record, unapproved_user="", unapproved_keys=None))]
+    approved = replace(record, unapproved_user="", unapproved_keys=None)
+    return [DeleteObject(record) if approved.is_empty else PutObject(approved)]
 
 
 def _record_user(view: StoreView, change: Change, user: str) -> Change:

@@ -76,7 +76,6 @@ async def test_rejection_names_its_field_and_stores_nothing(
 
 
 async def test_strict_setting_is_turned_off_while_variables_are_stored(manager: Api) -> None:
-    await manager.call("POST", f"{PATH}/strict")
     await manager.call("POST", CONNECT, BODY | {"Strict": False})
     assert await manager.get(f"{PATH}/strict") == {"Strict": False}
     assert (await manager.get(f"{PATH}/variables/values"))["KEY"] == "typed"

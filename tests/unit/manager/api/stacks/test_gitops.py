@@ -395,11 +395,11 @@ async def test_strict_setting_neither_restricts_commits_nor_ends_with_an_approva
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
     await enable_sync(manager)
-    for path in ("/strict", "/strict?enabled=false"):
+    for path in ("/strict?enabled=false", "/strict"):
         await post_as_alice(manager, path)
     assert not manager.store.view().count(StackVariables)
 
-    await post_as_alice(manager, "/strict")
+    await post_as_alice(manager, "/strict?enabled=false")
     await leader.poll()
     assert repository.builds[-1].caller.role != DEPLOY
 
@@ -407,7 +407,7 @@ async def test_strict_setting_neither_restricts_commits_nor_ends_with_an_approva
         await post_as_alice(manager, *USER_CHANGES[change])
     assert (await manager.get(PATH))["CommitRole"]["Role"] == DEPLOY
     await manager.call("POST", f"{PATH}/sync?approve=1")
-    assert await manager.get(f"{PATH}/strict") == {"Strict": True}
+    assert await manager.get(f"{PATH}/strict") == {"Strict": False}
 
 
 @pytest.mark.parametrize("role", [None, "admin", DEPLOY])
