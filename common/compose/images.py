@@ -11,13 +11,7 @@ LOCAL_PULL_POLICIES = ("never", "missing")
 UNBUILT_DIGEST = "sha256:" + "0" * 64  # stands for an image that a planned deploy has yet to build
 # The values of `Deployment.moved_tags`, which apply to services with data.
 FOLLOW_ALL: Final = "follow"
-KEEP_OFFICIAL: Final = "keep official"  # keep Docker Official Images, and follow other tags
-ASK_FOR_DATA: Final = "ask"  # keep those too, and reject the deploy instead of following another tag
-KEEP_FOR_DATA: Final = "keep"
-# The values of `Deployment.data_store_tags`, which apply to the recognized data stores that `moved_tags` would give a new image.
-FOLLOW_DATA_STORES: Final = "follow"
-KEEP_IF_STRICT: Final = "keep if strict"  # otherwise, follow the tag with a warning
-KEEP_DATA_STORES: Final = "keep"
+KEEP_FOR_DATA: Final = "keep official"  # the value dates from when only Docker Official Images were kept
 
 
 class BaseMode(StrEnum):

@@ -49,7 +49,7 @@ class SlotPin(Object, frozen=True, kw_only=True):
     - `read_only_paths`: the state on the node of each host path that it only reads.
     - `volume_paths`: the container paths of its anonymous volumes that are not empty.
     - `volume_locations`: by container path. They outlast the mount, so that the slot returns to its data when the mount does.
-    - `writer_image`: the Docker Official Image or data store that last wrote to the host paths, with its digest.
+    - `writer_image`: the image that last wrote to the host paths, with its digest.
     - `has_ports`: it publishes a fixed port only on its own node.
     - `repinned_at`: when a user last chose the node. Tasks that were created before then do not change it back.
     """

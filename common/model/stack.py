@@ -167,8 +167,10 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `build_attempt`: the attempt of a followed stack's build that sends this deployment.
     - `no_start`: services that are not running are stored as stopped.
     - `recreate`: the services whose tasks are replaced even if nothing has changed.
-    - `moved_tags`: whether services with data follow a tag that has moved (common/compose/images.py).
-    - `data_store_tags`: the same for recognized data stores.
+    - `moved_tags`: whether services with data follow a tag that has moved (common/compose/images.py). Clients of 0.8.0 also send
+      "ask" and "keep", which have the same effect as KEEP_FOR_DATA.
+    - `own_tags`: the services whose tags the user publishes. The client lists those with a `build`, and the daemon adds those whose
+      image is in the built-in registry or refuses anonymous pulls.
     - `resolved_tags`: the services whose tags the daemon resolved, with the time at which a user pulled that image to it, or EPOCH.
     - `import_choice`: see common/compose/import_choice.py. Without one, the nodes are not searched.
     - `compose_projects`: what the daemon found on the nodes. `built_services` lists those whose images an import does not keep.
@@ -206,6 +208,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     no_start: bool = False
     recreate: list[str] = []
     moved_tags: Literal["follow", "keep official", "ask", "keep"] = "follow"
+    own_tags: list[str] = []
     resolved_tags: dict[str, datetime] = {}
     import_choice: Literal["", "ask", "import", "start empty"] = ""
     compose_projects: list[FoundComposeProject] = []
@@ -219,7 +222,6 @@ class Deployment(Spec, frozen=True, kw_only=True):
     other_services: list[str] = []
     always_enabled: list[str] = []
     is_edit: bool = False
-    data_store_tags: Literal["follow", "keep if strict", "keep"] = "follow"
     checked_paths: dict[str, bool] = {}
     describes_bases: bool = False
     files: CommandFiles | None = None

@@ -232,7 +232,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volumes/volume_losses.py). Nodes receive only their epochs.
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
     - `path_history`, `path_services`: the PathHistory of a project volume whose path was renamed. Nodes do not receive them.
-    - `writer_images`: the Docker Official Images and data stores that last wrote to it, with their digests. Nodes do not receive them.
+    - `writer_images`: the images that last wrote to it, with their digests. Nodes do not receive them.
     - `backed_up_at`: the start of the last backup that any primary reported. Nodes do not receive it.
     - `backups_by_node`: the same time, or EPOCH, for each of the latest primaries, newest last. Nodes do not receive it.
     - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/volumes/slot_volume_moves.py).

@@ -1,15 +1,18 @@
-"""Recognizes the images that a service with data can keep when their tag moves (manager/stacks/services/moved_tags.py).
+"""Recognizes the data stores, which keep their image even if the user's own tag moves (manager/stacks/services/moved_tags.py).
 
 docs/reference/stack-images.md prints the list.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+from common.errors import InvalidArgument
 from common.model import ContainerSpec, ServiceSpec, TaskSpec
-from common.specs.official_images import pinned_official_image
+from common.text.image_reference import parse_reference
 from manager.state.software import is_data_store
 
-# These are not among DATA_STORE_IMAGES, which would also change the update order and the refusals of stacks that are not strict.
+# These are not among DATA_STORE_IMAGES, which would also change the update order and the refusals.
 OTHER_DATA_STORE_IMAGES = {
     "arangodb", "chroma", "citus", "clickhouse-server", "cp-kafka", "ferretdb", "garage", "mariadb-galera", "milvus",
     "mongodb-community-server", "mongodb-sharded", "mssql/server", "mysql-server", "neo4j", "paradedb", "percona-server",
@@ -28,9 +31,10 @@ def runs_data_store_image(spec: ServiceSpec) -> bool:
     return is_data_store(spec) or not OTHER_DATA_STORE_IMAGES.isdisjoint((name, f"{publisher}/{name}"))
 
 
-def find_image_to_record(spec: ServiceSpec, template: TaskSpec) -> str:
-    """Return the image of one of the service's versions if it has a digest that the data's next service may keep, or else ""."""
+def find_image_to_record(template: TaskSpec) -> str:
+    """Return the image if it has a digest, which the data's next service may keep, or else ""."""
     image = template.container_spec.image if template.container_spec else ""
-    if "@" in image and runs_data_store_image(spec):
-        return image
-    return pinned_official_image(template)
+    with suppress(InvalidArgument):
+        if parse_reference(image).digest:
+            return image
+    return ""

@@ -1,6 +1,5 @@
 """Tests, through a mirror of Docker Hub, which services follow a tag that has moved."""
 
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -31,15 +30,9 @@ def publish(hub: Lab, name: str, version: int, **settings: object) -> None:
     publish_images(hub, {f"{name}:latest": archive([busybox_layer()], [], config)})
 
 
-def deploy(project: Project, *flags: str, answer: str = "") -> str:
-    """Deploy and return the notes. With an `answer`, the command runs on a terminal."""
-    keyboard, terminal = os.openpty()
-    try:
-        os.write(keyboard, f"{answer}\n".encode())
-        result = project.try_shoal("up", "--wait", *flags, terminal=terminal if answer else None)
-    finally:
-        os.close(keyboard)
-        os.close(terminal)
+def deploy(project: Project, *flags: str) -> str:
+    """Deploy and return the notes."""
+    result = project.try_shoal("up", "--wait", *flags)
     assert result.returncode == 0, result.stderr
     return result.stderr
 
@@ -89,49 +82,28 @@ def test_official_image_with_data_is_kept_until_a_pull(hub: Lab, project: Projec
     assert versions(project, "db", "bound") == [2, 1]
 
 
-def test_other_image_with_data_is_followed_unless_the_user_declines(hub: Lab, project: Project) -> None:
-    write_services(project, db="image: example/store, volumes: ['data:/data']", web="image: example/store")
-    for version in (1, 2):
-        publish(hub, "example/store", version)
-        notes = deploy(project)
-    assert "service db: example/store:latest has moved from" in notes
-
-    publish(hub, "example/store", 3)
-    deploy(project, answer="n")
-    assert versions(project, "db", "web") == [2, 2]
-    deploy(project, answer="y")
-    assert versions(project, "db", "web") == [3, 3]
-
-
-def test_strict_stack_keeps_a_data_store_of_another_publisher(hub: Lab, project: Project) -> None:
-    image = "example/pgvector"
+def test_image_of_any_publisher_is_kept_even_if_the_stack_is_not_strict(hub: Lab, project: Project) -> None:
+    image = "example/forge"
     write_services(
         project,
         db=f"image: {image}, volumes: ['data:/data'], environment: [MODE]",
-        bound=f"image: {image}, volumes: ['/dev/shm/pgvector:/data']",
+        bound=f"image: {image}, volumes: ['/dev/shm/forge:/data']",
         web=f"image: {image}",
     )
+    project.shoal("stack", "strict", "off")
     for version in (1, 2):
         publish(hub, image, version)
         notes = deploy(project)
-    assert "shoal stack strict on" in notes
-
-    project.shoal("stack", "strict", "on")
-    publish(hub, image, 3)
-    assert "`shoal up --pull always db" in deploy(project)
+    assert "`shoal up --pull always db" in notes
     assert project.try_shoal("plan").returncode == 0
-    assert project.compose("run", "--rm", "web", "sh", "-c", "echo $VERSION") == "2"
+    assert project.compose("run", "--rm", "web", "sh", "-c", "echo $VERSION") == "1"
     project.shoal("env", "set", "MODE=1", "--apply")
-    project.shoal("rollback")
-    assert versions(project, "db", "bound", "web") == [2, 2, 2]
+    project.shoal("rollback", "--to", "1")
+    assert versions(project, "db", "bound", "web") == [1, 1, 1]
 
     project.compose("down")
     deploy(project, "--yes")
-    deploy(project, answer="n")
-    assert versions(project, "db", "bound", "web") == [2, 2, 2]
+    assert versions(project, "db", "bound", "web") == [1, 1, 1]
 
-    assert "strict" not in deploy(project, answer="y")
-    assert versions(project, "db") == [3]
-    publish(hub, image, 4)
     deploy(project, "--pull", "always")
-    assert versions(project, "db") == [4]
+    assert versions(project, "db", "bound", "web") == [2, 2, 2]

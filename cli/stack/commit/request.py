@@ -23,7 +23,7 @@ from cli.stack.deployed.backup_notes import find_backup_notes
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack
 from common.compose.errors import ComposeError
-from common.compose.images import FOLLOW_ALL, KEEP_IF_STRICT, KEEP_OFFICIAL, UNBUILT_DIGEST
+from common.compose.images import FOLLOW_ALL, KEEP_FOR_DATA, UNBUILT_DIGEST
 from common.compose.names import Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
 from common.composefile.normalize import legacy_normalized_services, normalize_project
@@ -64,8 +64,8 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
     templates = mark_untracked_secrets(checkout, build_variable_templates(project.compose))
     origin: DeploymentBody = {
         "Files": checkout.command_files,
-        "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_OFFICIAL,
-        "DataStoreTags": KEEP_IF_STRICT,
+        "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_FOR_DATA,
+        "OwnTags": _list_buildable_services(project),
         "Dependencies": [name for name in selected if name not in project.options.services],
         "ImportChoice": project.import_choice,
         "Origin": describe_origin(project),
@@ -80,6 +80,11 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
     only = [*(stack.sent_project or project).only]
     inactive = [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
+
+
+def _list_buildable_services(project: ComposeProject) -> list[str]:
+    builders = {name for name, service in project.compose["services"].items() if service.get("build")}
+    return sorted({*builders, *find_image_building_services(project)})
 
 
 def _pin_image(stack: DeployedStack, name: str, digest: str) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from common.auth.caller import DEPLOY, Caller, current_caller
-from common.compose.images import KEEP_IF_STRICT, KEEP_OFFICIAL
+from common.compose.images import KEEP_FOR_DATA
 from common.errors import Conflict, InvalidArgument, NotFound, errors_of_field
 from common.fs.gitsource import normalize_git_url
 from common.ids import random_object_id
@@ -260,8 +260,7 @@ def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vau
         raise Conflict(f"user {expected.name} changed the stack during the build, which therefore starts again")
 
     source = deployment.source or build.source
-    deployment = replace(deployment, author=stack.follow.url, source=source)
-    deployment = replace(deployment, moved_tags=KEEP_OFFICIAL, data_store_tags=KEEP_IF_STRICT)
+    deployment = replace(deployment, author=stack.follow.url, source=source, moved_tags=KEEP_FOR_DATA)
     prepared = prepared._replace(deployment=deployment)
     note = f"{COMMIT_NOTE_PREFIX}{format_commit(source.commit)}"
     plan_commit = partial(plan_deploy, view, prepared, vault, note=note, start_stopped=False)

@@ -1,8 +1,8 @@
 """Decides whether a deploy follows a tag that has moved in its registry.
 
-A newer database may convert its files, after which no rollback works. A service with data therefore keeps a Docker Official Image
-until a pull is requested, as in Compose. Other tags are followed, because pushing one is how a CI pipeline releases.
-A recognized data store of another publisher is kept too, in a strict stack and by default on a terminal.
+A newer image may convert its files, after which no rollback works. A service with data therefore keeps its image until a pull is
+requested, as in Compose. The user's own tags are followed, because pushing one is how a CI pipeline releases. A recognized data store
+is kept even then, since a private registry often only mirrors it.
 
 Services without data stay on the release of a service that keeps their image, so that a migration never runs ahead of its server.
 """
@@ -16,19 +16,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.compose.images import ASK_FOR_DATA, FOLLOW_ALL, KEEP_DATA_STORES, KEEP_FOR_DATA, KEEP_IF_STRICT
+from common.compose.images import FOLLOW_ALL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
-from common.errors import Conflict
 from common.model import EPOCH, PinnedImage, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
-from common.specs.official_images import is_official_image
-from common.text.image_reference import ImageReference, parse_reference
+from common.text.image_reference import DEFAULT_DOMAIN, ImageReference, parse_reference
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
-from manager.stacks.strict import is_stack_strict
 from manager.state.kept_images import runs_data_store_image
-from manager.state.previews.previews import find_group_of_stack
 from manager.state.volumes.data_images import find_previous_images, has_service_data
 from manager.store.base import StoreView
 
@@ -62,21 +58,12 @@ class _ResolvedTag(NamedTuple):
     new: PinnedImage
 
 
-class UnconfirmedTags(Conflict):
-    """The client has asked to confirm new images for services with data."""
-
-    def __init__(self, tags: Sequence[MovedTag]) -> None:
-        self.descriptions = [tag.describe() for tag in tags]
-        super().__init__("\n".join(self.descriptions))
-
-
 def apply_moved_tag_policy(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
-    """Return the deployment with the previous digests that its services keep, and a note for each moved tag. Raises UnconfirmedTags."""
+    """Return the deployment with the previous digests that its services keep, and a note for each moved tag."""
     deployment = prepared.deployment
     resolved = [*_list_resolved_tags(view, prepared)]
     moved = [MovedTag(key, tag, old, new) for key, tag, old, new in resolved if old and old.digest != new.digest]
-    unrequested = [tag for tag in moved if _is_unrequested_upgrade(view, prepared, tag)]
-    kept = _find_kept_for_data(view, prepared, unrequested)
+    kept = [tag for tag in moved if _keeps_image(view, prepared, prepared.services[tag.key], tag)]
 
     images = {tag.key: tag.old for tag in kept}
     notes = []
@@ -92,47 +79,23 @@ def apply_moved_tag_policy(view: StoreView, prepared: PreparedDeployment) -> Pre
 
     notes += [tag.describe_kept(followers[tag.key]) for tag in kept]
     notes += [tag.describe() for tag in moved if tag.key not in images]
-    notes += _warn_about_data_stores(view, prepared, [tag for tag in unrequested if tag not in kept])
     deployment = replace(deployment, images=deployment.images | images, notes=[*deployment.notes, *notes])
     return prepared._replace(deployment=deployment)
 
 
-def _is_unrequested_upgrade(view: StoreView, prepared: PreparedDeployment, tag: MovedTag) -> bool:
-    """Return whether following the tag would give data another image without a requested pull."""
-    spec = prepared.services[tag.key]
-    pulled_at = prepared.deployment.resolved_tags[tag.key]
-    return has_service_data(view, spec) and not _is_pull_requested(view, prepared, spec, pulled_at)
-
-
-def _find_kept_for_data(view: StoreView, prepared: PreparedDeployment, tags: Sequence[MovedTag]) -> list[MovedTag]:
-    policy = prepared.deployment.moved_tags
-    unofficial = [tag for tag in tags if not is_official_image(tag.reference)]
-    if unofficial and policy == ASK_FOR_DATA:
-        raise UnconfirmedTags(unofficial)
-    if policy == KEEP_FOR_DATA:
-        return [*tags]
-    return [tag for tag in tags if _keeps_image(view, prepared, prepared.services[tag.key], tag.reference)]
-
-
-def _keeps_image(view: StoreView, prepared: PreparedDeployment, spec: ServiceSpec, reference: ImageReference) -> bool:
-    """Return whether a service with data keeps its image without a question."""
-    if is_official_image(reference):
-        return True
-    if not runs_data_store_image(spec):
+def _keeps_image(view: StoreView, prepared: PreparedDeployment, spec: ServiceSpec, tag: MovedTag) -> bool:
+    """Return whether the service `spec` stays on the old digest of a tag that this deployment has resolved."""
+    deployment = prepared.deployment
+    if not has_service_data(view, spec):
         return False
-    policy = prepared.deployment.data_store_tags
-    return policy == KEEP_DATA_STORES or (policy == KEEP_IF_STRICT and is_stack_strict(view, prepared.name))
+    if tag.key in deployment.own_tags and not (runs_data_store_image(spec) or _is_official_image(tag.reference)):
+        return False
+    return not _is_pull_requested(view, prepared, spec, deployment.resolved_tags[tag.key])
 
 
-def _warn_about_data_stores(view: StoreView, prepared: PreparedDeployment, followed: Sequence[MovedTag]) -> list[str]:
-    if prepared.deployment.data_store_tags != KEEP_IF_STRICT or find_group_of_stack(view, prepared.name):
-        return []
-    advice = ""
-    return [
-        f"WARNING: service {tag.key} is a data store. Its new image may convert its data, which a rollback does not undo. {advice}"
-        for tag in followed
-        if runs_data_store_image(prepared.services[tag.key])
-    ]
+def _is_official_image(reference: ImageReference) -> bool:
+    """Such a tag is never the user's own, even if a mirror of Docker Hub requires credentials."""
+    return reference.domain == DEFAULT_DOMAIN and reference.path.startswith("library/")
 
 
 def _find_unselected_keepers(
@@ -148,12 +111,12 @@ def _find_unselected_keepers(
         if key in prepared.services or ONE_OFF_LABEL in spec.labels or not has_service_data(view, spec):
             continue
         for tag in tags.values():
-            if not _keeps_image(view, prepared, spec, tag.reference):
-                continue
             old = _find_previous_pin(view, spec, service, tag.reference, tag.new)
-            pulled_at = prepared.deployment.resolved_tags[tag.key]
-            if old and old.digest != tag.new.digest and not _is_pull_requested(view, prepared, spec, pulled_at):
-                yield MovedTag(key, tag.reference, old, tag.new)
+            if old is None or old.digest == tag.new.digest:
+                continue
+            moved = MovedTag(tag.key, tag.reference, old, tag.new)
+            if _keeps_image(view, prepared, spec, moved):
+                yield moved._replace(key=key)
 
 
 def _find_keeper(tag: _ResolvedTag, keepers: Sequence[MovedTag]) -> MovedTag | None:

@@ -31,10 +31,10 @@ def may_have_stored_data(view: StoreView, spec: ServiceSpec) -> bool:
 
 
 def find_writer_images(view: StoreView, volume: str) -> list[str]:
-    """Return the pinned official images and data stores that write to the volume."""
+    """Return the pinned images that write to the volume."""
     writers = (service for service, mount in services_pinned_to_volume(view, volume) if not mount.read_only)
     lasting = (service for service in writers if ONE_OFF_LABEL not in service.spec.labels)
-    return sorted({find_image_to_record(service.spec, service.spec.task_template) for service in lasting} - {""})
+    return sorted({find_image_to_record(service.spec.task_template) for service in lasting} - {""})
 
 
 def find_previous_images(view: StoreView, spec: ServiceSpec, existing: Service | None) -> Iterator[str]:

@@ -359,7 +359,7 @@ def _with_task_usage(view: StoreView, pin: SlotPin, service: Service, task: Task
     has_served = pin.has_ports or task.status.up_since is not None  # until then, the port may be taken on this node
     has_ports = has_served and bool(node_local_ports(service.spec))
     paths = written_local_paths(view, template)
-    image = find_image_to_record(service.spec, template) if paths else ""
+    image = find_image_to_record(template) if paths else ""
     neighbors = (other for other in find_imported_path_pins(view, service, template) if other.node_id == pin.node_id)
     shared = {path for other in neighbors for path in other.imported_paths}.intersection(mounted_host_paths(template))
     imported = sorted({*pin.imported_paths, *shared})

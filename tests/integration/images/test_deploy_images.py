@@ -66,6 +66,7 @@ class Node:
         self.image = f"{registry.host}/app:1"
         self.deployed = ""  # the image of the service shop_web
         self.volumes: dict[str, Any] = {}
+        self.cluster_credentials: dict[str, str] = {}
         self.other_node_response: Any = {"Present": False}
         self.restart()
 
@@ -94,7 +95,7 @@ class Node:
         )
         fake: Any = self
         lookup = ClusterImageLookup("shop", self.store, fake, fake)
-        return await pin_deployment_images(self.distribution, deployment, {}, {}, lookup)
+        return await pin_deployment_images(self.distribution, deployment, {}, self.cluster_credentials, lookup)
 
     async def pin(self, given: PinnedImage | None = None, **settings: Any) -> PinnedImage:
         return (await self.resolve(given, **settings)).images.get("web", PinnedImage())
@@ -216,6 +217,20 @@ async def test_service_gets_a_new_index_only_if_the_image_of_its_platform_change
         node.registry.index("1", amd64=b"1", arm64=b"2")
         del node.registry.manifests[old]
         assert (await node.pin()).digest == other_platform, "other nodes could no longer pull the deployed index"
+
+
+@pytest.mark.parametrize(("token", "own_tags"), [("", []), ("secret", ["web"])])
+async def test_moved_tag_is_the_users_own_only_if_it_refuses_anonymous_pulls(token: str, own_tags: list[str]) -> None:
+    async with running_node() as node:
+        node.registry.token = token
+        node.cluster_credentials = {node.registry.host: encode_auth_header(CREDENTIALS)}
+        node.deployed = f"{node.image}@{node.registry.index('1', amd64=b'old')}"
+        assert (await node.resolve()).own_tags == [], "an unchanged tag needs no anonymous query"
+
+        node.registry.index("1", amd64=b"new")
+        assert (await node.resolve()).own_tags == own_tags
+        node.deployed = ""  # as after `down`
+        assert (await node.resolve()).own_tags == own_tags
 
 
 async def test_built_image_gets_its_platform() -> None:

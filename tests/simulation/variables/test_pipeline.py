@@ -7,9 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
 from cli.stack import pipeline
-from cli.stack.commit import request
 from tests.simulation.sequences.builder import SimulatedBuilder
 from tests.simulation.sequences.target import DURING_BUILD, Disturbance, Result
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
@@ -50,7 +48,7 @@ class Terminal:
             self.events.append("build")
             await store_manifest(*arguments)
 
-        monkeypatch.setattr("cli.stack.confirm.confirmation.is_interactive", lambda: True)
+        monkeypatch.setattr("cli.consent.is_interactive", lambda: True)
         monkeypatch.setattr("builtins.input", ask)
         monkeypatch.setattr(SimulatedBuilder, "_store_manifest", push)
 
@@ -72,41 +70,6 @@ def test_all_findings_share_one_question_before_the_build(
     assert terminal.events == ["question", "build"]
     for text in (OTHER_FILES, "would replace secrets.key", "publishes PostgreSQL", "publishes MySQL"):
         assert text in terminal.questions[0]
-
-
-@pytest.mark.parametrize(
-    ("has_warning", "answer", "policy"),
-    [
-        (False, "y", "keep official"),
-        (False, "n", "keep"),
-        (True, "y", "keep official"),
-        (True, "k", "keep"),
-        (True, "", ""),
-    ],
-)
-def test_moved_tag_is_chosen_in_the_same_question(
-    laptop: Checkout, clone: Checkout, monkeypatch: pytest.MonkeyPatch, has_warning: bool, answer: str, policy: str
-) -> None:
-    write(laptop)
-    laptop.shoal(UP)
-    post = request._post_deployment
-    committed = []
-
-    def post_with_moved_tag(node, project, body, **options):
-        if body["MovedTags"] == "ask":
-            raise ApiError(409, "moved", response_body={"message": "moved", "MovedTags": ["store has moved"]})
-        if not options["dry_run"]:
-            committed.append(body["MovedTags"])
-        return post(node, project, body, **options)
-
-    monkeypatch.setattr(request, "_post_deployment", post_with_moved_tag)
-    terminal = Terminal(monkeypatch, answer)
-    checkout = clone if has_warning else laptop
-    write(checkout, 2)
-    checkout.shoal(UP, 0 if policy else 1)
-    assert (terminal.events, committed) == ((["question", "build"], [policy]) if policy else (["question"], []))
-    assert "store has moved" in terminal.questions[0]
-    assert (OTHER_FILES in terminal.questions[0]) == has_warning
 
 
 def test_first_deploy_notices_another_first_deploy(

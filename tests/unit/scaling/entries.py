@@ -124,6 +124,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "Deployment.resolved_tags": lambda n: (f"v{n}", "2026-01-01T00:00:00Z"),
     "VariableTemplate.env_files": lambda n: {},
     "Deployment.checked_paths": lambda n: (f"v{n}", True),
+    "Deployment.own_tags": lambda n: f"v{n}",
     "Deployment.recreate": lambda n: "v0",
     "Deployment.checked_revisions": lambda n: "",
     "Deployment.only": lambda n: "v0",

@@ -87,15 +87,40 @@ async def pin_deployment_images(
         for request in requests
         if request.image.credentials != ANONYMOUS
     }
+    own_tags = await _find_own_tags(resolver, requests, resolved, lookup) if lookup else []
     image_volumes = await _find_image_volumes(resolver, deployment, requests, resolved, lookup) if lookup else {}
     return replace(
         deployment,
         image_volumes=image_volumes,
         images=deployment.images | resolved,
         resolved_tags=pull_times,
+        own_tags=sorted({*deployment.own_tags, *own_tags}),
         credentials=client_auth | deployment.credentials,
         notes=[*deployment.notes, *sorted(resolver.notes)],
     )
+
+
+async def _find_own_tags(
+    resolver: _ImageResolver,
+    requests: Iterable[_ServiceRequest],
+    pins: Mapping[str, PinnedImage],
+    lookup: ClusterImageLookup,
+) -> list[str]:
+    """Return the services that would get another image under a private tag. An unchanged one needs no further query."""
+    keys = []
+
+    async def inspect(request: _ServiceRequest) -> None:
+        digest = pins.get(request.key, PinnedImage()).digest
+        if not digest or request.given is not None or not is_compose_mode(request.service):
+            return
+        deployed = await lookup.find_deployed_image(request.key)
+        if deployed and deployed.reference == request.image.reference._replace(digest=digest):
+            return
+        if await resolver.is_private(request.image):
+            keys.append(request.key)
+
+    await asyncio.gather(*map(inspect, requests))
+    return keys
 
 
 async def _find_image_volumes(
@@ -191,6 +216,24 @@ class _ImageResolver:
         """Return the image's VOLUME paths from its registry. Raises ShoalError, TimeoutError."""
         async with asyncio.timeout(_VOLUME_QUERY_TIMEOUT):
             return await self._query(self._distribution.list_volumes, image)
+
+    async def is_private(self, image: _Image) -> bool:
+        """Return whether an existing image is in the cluster's registry or refuses anonymous pulls. If in doubt, it is not."""
+        if self._distribution.is_cluster_registry(image.reference.domain):
+            return True
+        try:
+            return await self._query(self._needs_credentials, image)
+        except ShoalError:
+            return False
+
+    async def _needs_credentials(self, reference: ImageReference, credentials: RegistryCredentials) -> bool:
+        if credentials == ANONYMOUS:
+            return False
+        try:
+            await self._distribution.resolve_digest(reference, ANONYMOUS)
+        except NotFound:  # includes a denial, which some registries report as a missing image
+            return True
+        return False
 
     async def _resolve_like_swarm(self, request: _ServiceRequest) -> PinnedImage | None:
         """Pin the tag if its registry has it. A missing image is left for the tasks to report."""

@@ -11,21 +11,26 @@ from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS
 from tests.unit.manager.api.api import NODE, Api
 
+OWN = {"OwnTags": ["app", "migrate"]}
 
-async def deploy(
-    manager: Api, image: str, release: str, jobs: str = "migrate", action: str = "", **fields: Any
-) -> dict[str, str]:
-    """Deploy a server with data and its jobs, and return the release of each service."""
+
+def encode(image: str, release: str, jobs: str = "migrate") -> dict[str, Any]:
     base = {"image": image, "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}
     server = {**base, "volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
     services = {"app": server, **dict.fromkeys(jobs.split(), base)}
-    body = {
+    return {
         "Project": {"services": services, "volumes": {"data": {}}},
         "Images": {key: {"Digest": "sha256:" + release * 64} for key in services},
         "ResolvedTags": dict.fromkeys(services, "1970-01-01T00:00:00Z"),
         "MovedTags": "keep official",
     }
-    await manager.post(f"{STACKS}/shop{action}", body | fields)
+
+
+async def deploy(
+    manager: Api, image: str, release: str, jobs: str = "migrate", action: str = "", **fields: Any
+) -> dict[str, str]:
+    """Deploy a server with data and its jobs, and return the release of each service."""
+    await manager.post(f"{STACKS}/shop{action}", encode(image, release, jobs) | fields)
     specs = (service.spec for service in manager.store.view().all(Service))
     return {spec.name.removeprefix("shop_"): spec.task_template.container_spec.image[-1] for spec in specs}
 
@@ -38,8 +43,9 @@ async def deploy(
         ("kong", {"Only": ["app", "migrate"], "Dependencies": ["migrate"]}, "1", "1"),
         ("kong", {"Only": ["migrate"], "Dependencies": ["migrate"]}, "1", "1"),
         ("kong", {"Only": ["migrate"]}, "1", "2"),
-        ("vendor/app", {}, "2", "2"),
-        ("vendor/app", {"MovedTags": "keep"}, "1", "1"),
+        ("vendor/app", {}, "1", "1"),
+        ("vendor/app", {"Only": ["migrate"], "Dependencies": ["migrate"]}, "1", "1"),
+        ("vendor/app", {**OWN, "Only": ["migrate"], "Dependencies": ["migrate"]}, "1", "2"),
     ],
 )
 async def test_job_keeps_the_digest_of_its_server_unless_named(
@@ -74,31 +80,39 @@ async def test_deploy_of_other_services_after_down_does_not_spend_a_pull(manager
     assert await deploy(manager, "kong", "2", **pulled) == {"app": "2", "migrate": "2"}
 
 
-SCRIPT = {"DataStoreTags": "keep if strict"}
-
-
 @pytest.mark.parametrize(
-    ("image", "fields", "release"),
+    ("image", "release"),
     [
-        ("pgvector/pgvector:pg17", SCRIPT, "1"),
-        ("timescale/timescaledb-ha", SCRIPT, "1"),
-        ("bitnami/postgresql", SCRIPT, "1"),
-        ("mcr.microsoft.com/mssql/server:2022-latest", SCRIPT, "1"),
-        ("vendor/server", SCRIPT, "2"),
-        ("pgvector/pgvector", {**SCRIPT, "MovedTags": "follow"}, "2"),
-        ("pgvector/pgvector", {**SCRIPT, "Only": ["migrate"], "Dependencies": ["migrate"]}, "1"),
-        ("pgvector/pgvector", {"DataStoreTags": "follow"}, "2"),
+        ("vendor/server", "2"),
+        ("localhost:5000/shop/app", "2"),
+        ("kong", "1"),
+        ("localhost:5000/pgvector/pgvector:pg17", "1"),
+        ("timescale/timescaledb-ha", "1"),
+        ("bitnami/postgresql", "1"),
+        ("mcr.microsoft.com/mssql/server:2022-latest", "1"),
     ],
 )
-async def test_strict_stack_keeps_a_data_store_of_any_publisher(
-    manager: Api, image: str, fields: dict[str, Any], release: str
+async def test_own_tag_is_followed_unless_it_is_a_data_store_or_official(
+    manager: Api, image: str, release: str
 ) -> None:
-    await manager.call("POST", f"{STACKS}/shop/strict")
     await deploy(manager, image, "1")
-    assert await deploy(manager, image, "2", **fields) == {"app": release, "migrate": release}
+    assert await deploy(manager, image, "2", **OWN) == {"app": release, "migrate": release}
 
 
-@pytest.mark.parametrize(("policy", "release"), [("keep if strict", "2"), ("keep", "1")])
-async def test_without_strict_only_a_terminal_keeps_a_data_store(manager: Api, policy: str, release: str) -> None:
-    await deploy(manager, "pgvector/pgvector", "1")
-    assert await deploy(manager, "pgvector/pgvector", "2", DataStoreTags=policy) == {"app": release, "migrate": release}
+async def test_stack_that_is_not_strict_keeps_its_image_and_names_the_newer_one(manager: Api) -> None:
+    await manager.call("POST", f"{STACKS}/shop/strict?enabled=false")
+    await deploy(manager, "gitea/gitea", "1")
+    plan = await manager.post(f"{STACKS}/shop", encode("gitea/gitea", "2"))
+    assert not plan["Changed"]
+    assert (
+        f"service app has data, so it keeps {'1' * 12}, although gitea/gitea:latest is now {'2' * 12}: "
+        "to upgrade, run `shoal up --pull always app migrate`"
+    ) in plan["Notes"]
+
+
+@pytest.mark.parametrize("data_stores", ["follow", "keep if strict", "keep"])
+@pytest.mark.parametrize("policy", ["keep official", "ask", "keep"])
+async def test_requests_of_earlier_clients_keep_the_image(manager: Api, policy: str, data_stores: str) -> None:
+    await deploy(manager, "gitea/gitea", "1")
+    releases = await deploy(manager, "gitea/gitea", "2", MovedTags=policy, DataStoreTags=data_stores)
+    assert releases == {"app": "1", "migrate": "1"}
