@@ -225,7 +225,8 @@ def _volume_details() -> dict[str, tuple[str, Schema]]:
 
 
 def _volume_extension() -> Schema:
-    return _map(volume_options.KEYS, _volume_details())
+    replaces = ("The earlier volumes or paths without whose data this new volume may start.", _STRINGS)
+    return _map((*volume_options.KEYS, REPLACES), {**_volume_details(), REPLACES: replaces})
 
 
 def _project_paths() -> Schema:
@@ -233,7 +234,7 @@ def _project_paths() -> Schema:
     details = {
         "content": content,
         MOVED_FROM: ("The earlier path whose volume this path keeps.", _TEXT),
-        REPLACES: ("The earlier paths without whose data this path may start.", _STRINGS),
+        REPLACES: ("The earlier paths or volumes without whose data this path may start.", _STRINGS),
         **_volume_details(),
     }
     settings = _map(("content", *MOVE_SETTINGS, *volume_options.KEYS), details)

@@ -81,6 +81,7 @@ from worker.api.images.registry_managers import RetryingManagerClient
 from worker.api.metrics.metrics import MetricsEndpoint
 from worker.api.networks import networks
 from worker.api.networks.network_attachments import NetworkAttachmentClient
+from worker.api.projects.backups import BackupLookup
 from worker.api.projects.files import ProjectFileStore
 from worker.api.public_endpoints import UnauthenticatedEndpoints
 from worker.api.status import checkup, diskusage, doctor
@@ -626,6 +627,7 @@ class WorkerDaemon:
                 manager,
                 pool,
                 self._image_access.previews,
+                BackupLookup(router, operations.targets, manager),
             ),
             *remote_access.RemoteAccessEndpoints(manager, pool).routes(),
             *ok_to_stop.routes(manager, pool),

@@ -7,7 +7,15 @@ from typing import Any
 
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys, require_compose_map
-from common.compose.values import ValueParser, as_bool, as_command, as_labels, as_str, translate_keys_to_api_fields
+from common.compose.values import (
+    ValueParser,
+    as_bool,
+    as_command,
+    as_labels,
+    as_str,
+    as_str_list,
+    translate_keys_to_api_fields,
+)
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL
 from common.notation.backups import format_backup_label
 from common.notation.renamed import VOLUME_KEYS
@@ -45,12 +53,14 @@ _LABELS: dict[str, tuple[str, ValueParser]] = {  # key → (stored label, parser
     "backup": (f"{LABEL_PREFIX}backup", _backup),
 }
 KEYS = (*_LABELS, "empty")
+REPLACES = "replaces"  # has no label, so that removing it replaces no task (manager/stacks/deploys/empty_volumes.py)
 
 
 def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str]:
     """Return the mount labels for the volume entry at path `where`. Raises ComposeError."""
     path = f"{where}.x-shoal"
-    options = check_compose_keys(entry.get("x-shoal"), KEYS, path, VOLUME_KEYS)
+    options = check_compose_keys(entry.get("x-shoal"), (*KEYS, REPLACES), path, VOLUME_KEYS)
+    as_str_list(options.get(REPLACES), f"{path}.{REPLACES}")
     labels = _placement_labels(options, path)
     for other, reason in (("driver_opts", "the data is not stored on a node"), ("external", "set `name` instead")):
         if labels and entry.get(other):

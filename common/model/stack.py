@@ -179,6 +179,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `checked_revisions`: the revision IDs in the responses that the client has checked, or "" for no stack. Each must be current.
     - `build_files`: the `files` of the ImageBuild, for each service that this deploy has built.
     - `accepted_stops`: the texts of the plan's stops that the user has accepted (manager/stacks/deploys/stops.py).
+    - `unknown_local_targets`: the targets of the project's backup schedules that the receiving node does not store itself.
+    - `backed_up_volumes`: the volumes that seem new to that node, and of which their schedule's target has a backup.
     - `describes_bases`: add the facts about base images to the plan, because builds follow.
     """
 
@@ -226,6 +228,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     describes_bases: bool = False
     files: CommandFiles | None = None
     accepted_stops: list[str] | None = None
+    unknown_local_targets: list[str] = []
+    backed_up_volumes: list[str] = []
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

@@ -62,6 +62,19 @@ class StoredVariable(Spec, frozen=True, kw_only=True):
         return f"{self.file}:{self.name}" if self.file else self.name
 
 
+class ServiceFootprint(Spec, frozen=True, kw_only=True):
+    """Holds the settings of a service whose change can stop a deploy (manager/stacks/deploys/footprints.py).
+
+    - `database_ports`: the target and the published port of each database on all addresses.
+    - `data_mounts`: the volume's name or the host path of each writable mount, by target.
+    - `backups`: the schedules, by volume name.
+    """
+
+    database_ports: list[tuple[int, int]] = []
+    data_mounts: dict[str, str] = {}
+    backups: dict[str, str] = {}
+
+
 class StackVariables(Object, frozen=True, kw_only=True):
     """Stores a stack's variables, sorted by key. Like volumes, they can exist before its first deploy and after its removal."""
 
@@ -77,10 +90,11 @@ class StackVariables(Object, frozen=True, kw_only=True):
     checked_paths: dict[str, bool] = {}  # see manager/stacks/paths/checked_paths.py
     unapproved_keys: list[str] | None = None  # those that deploy users have set or removed, or None if unknown
     is_lenient: bool = False  # see manager/stacks/strict.py
+    footprints: dict[str, ServiceFootprint] = {}  # of the services that `down` or `rm` has removed, by compose key
 
     @property
     def is_empty(self) -> bool:
-        has_records = self.sealed_sources or self.removed_services or self.unapproved_user
+        has_records = self.sealed_sources or self.removed_services or self.footprints or self.unapproved_user
         has_accepted_paths = any(self.checked_paths.values())
         return not (self.variables or self.empty_files or self.is_lenient or has_records or has_accepted_paths)
 

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 PATH_KEY = "x-shoal-path"  # in a mount of a revision: the project path whose volume or image it mounts
 MOVED_TO_KEY = "x-shoal-moved-to"  # next to it: the path that the compose file has now, if it differs (moves.py)
+REPLACES_KEY = "x-shoal-replaces"  # next to it: the path's `replaces`, for manager/stacks/deploys/empty_volumes.py
 Mount = dict[str, Any]
 
 

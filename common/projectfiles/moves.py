@@ -15,7 +15,14 @@ from common.compose.names import Sections
 from common.compose.values import as_str, as_str_list
 from common.composefile.project_paths import MOVE_SETTINGS, MOVED_FROM, PATHS_KEY, REPLACES, ProjectPaths
 from common.project_paths import DATA_PATH, display_path, path_below, project_volume_name
-from common.projectfiles.deployed import MOVED_TO_KEY, PATH_KEY, DeployedPaths, host_source, service_mounts
+from common.projectfiles.deployed import (
+    MOVED_TO_KEY,
+    PATH_KEY,
+    REPLACES_KEY,
+    DeployedPaths,
+    host_source,
+    service_mounts,
+)
 from common.projectfiles.path_history import (
     PathHistory,
     PathUsers,
@@ -168,12 +175,15 @@ class PathMoves:
         """Return whether the user has accepted that `path`, or a directory around it, starts without the data of `old`."""
         return any(old in replaced for outer, replaced in self._replaced.items() if path_below(outer, path) is not None)
 
-    def mount_keys(self, path: str) -> dict[str, str]:
-        """Return the keys that identify the path in a mount of its volume."""
+    def mount_keys(self, path: str) -> dict[str, str | list[str]]:
+        """Return the keys that describe the path in a mount of its volume."""
         stored = self.stored_path(path)
+        keys: dict[str, str | list[str]] = {PATH_KEY: stored}
         if stored != path or path in self._remembered:
-            return {PATH_KEY: stored, MOVED_TO_KEY: path}
-        return {PATH_KEY: path}
+            keys[MOVED_TO_KEY] = path
+        if replaced := self._replaced.get(path):
+            keys[REPLACES_KEY] = sorted(replaced)
+        return keys
 
     def describe_reused_paths(self, planned: Sections) -> Iterator[str]:
         """Yield a note for each path that gets a new volume because its earlier one has moved."""

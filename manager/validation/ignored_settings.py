@@ -22,6 +22,7 @@ from common.compose.names import (
     RETAINS_DATA_LABEL,
     VOLUMES_RENEWED_LABEL,
 )
+from common.compose.runtime_policy import runtime_policy
 from common.compose.web import TRAEFIK_PORT_LABEL
 from common.composefile.pre_start import PRE_START_LABEL
 from common.errors import InvalidArgument
@@ -229,6 +230,8 @@ def _mount_warnings(view: StoreView, spec: ServiceSpec, mount: Mount) -> Iterato
     yield from _label_warnings("label", labels, (*_MOUNT_LABELS, PATH_KIND_LABEL, *DELIVERY_LABELS))
     if volume_placement_labels(labels) and not has_volume_affinity(spec.mode, mount):
         yield "replication and backup settings have no effect, because a global service has a separate volume on each node"
+    elif runtime_policy(spec.labels).is_deployed_with_project:
+        return  # an unknown target stops its deploy (manager/stacks/deploys/backup_stops.py)
     elif (target := labels.get(BACKUP_LABEL, "").partition(" ")[0]) and is_backup_target_missing(view, target):
         yield (
             f"backup target {target} does not exist in the cluster, so no backups are made: check `shoal volume target ls`, "

@@ -19,7 +19,6 @@ from cli.stack.checkout.sources import mark_untracked_secrets, with_sources
 from cli.stack.checkout.user import deploying_user
 from cli.stack.checks.outside_paths import describe_checked_paths
 from cli.stack.commit.plan import read_deploy_error
-from cli.stack.deployed.backup_notes import find_backup_notes
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack
 from common.compose.errors import ComposeError
@@ -165,9 +164,6 @@ def _post_deployment(
     one_off: Mapping[str, bool | str] | None,
 ) -> Plan:
     body, headers = add_user_and_registry_auth(body)
-    volumes = (body.get("Project") or {}).get("volumes") or {}
-    has_backups = one_off is None and not project.compose.preview_group
-    notes = find_backup_notes(node, project.name, volumes) if has_backups else []
     path = stack_api_path(project.name, "" if one_off is None else "run")
     try:
         plan: Plan = node.client.post(
@@ -179,7 +175,7 @@ def _post_deployment(
             raise
         raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code, error.code)
         raise
-    return with_notes(plan, notes)
+    return plan
 
 
 def with_notes(plan: Plan, notes: list[str]) -> Plan:

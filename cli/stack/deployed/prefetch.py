@@ -8,7 +8,6 @@ from cli.api.errors import CliError
 from cli.api.urls import stack_api_path, with_query
 from cli.compose.find import ProjectLoader
 from cli.stack.checkout.variables import stored_values_path
-from cli.stack.deployed.backup_notes import list_backup_requests
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.platform_request import platforms_target
 from common.errors import InvalidArgument
@@ -24,5 +23,4 @@ def prefetch_deploy_state(node: DeployTargetNode, loader: ProjectLoader) -> Abst
         if any(service.get("build") for service in compose["services"].values()):
             targets += [stack_path, platforms_target(stack, compose)]
         targets += node.prepare_path_requests(stack, compose)
-        targets += list_backup_requests(stack, compose["volumes"])
     return node.client.prefetch(targets)

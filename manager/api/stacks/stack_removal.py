@@ -17,6 +17,7 @@ from common.model import Service
 from common.service_selection import describe_unselected
 from manager.api.base import Endpoints
 from manager.stacks.checkouts.former_sources import record_service_removal, record_stack_removal
+from manager.stacks.deploys.footprints import with_removed_footprints
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.removal.request import StackRemovalRequest
 from manager.stacks.removal.service_removal import plan_service_removal
@@ -108,6 +109,7 @@ class StackRemovalApi(Endpoints):
         else:
             records = record_service_removal(view, stack, self._context.vault, removed)
         records = [*with_unselected_services(view, stack, records, removed, _list_selected_names(view, stack, body))]
+        records = [*with_removed_footprints(view, stack, records, removed, forgets=body.volumes)]
         return [*changes, *records], response
 
 

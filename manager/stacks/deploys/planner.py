@@ -34,7 +34,7 @@ from manager.stacks.deploys.rollback import (
     release_restored_services,
 )
 from manager.stacks.deploys.skipped_jobs import find_jobs_to_skip, without_migration, without_rerun
-from manager.stacks.deploys.stops import find_stops
+from manager.stacks.deploys.stops import Stops, find_deploy_stops, find_one_off_stops
 from manager.stacks.history.serving import find_service_sources
 from manager.stacks.networks.local_networks import with_local_networks
 from manager.stacks.networks.networks import describe_outdated_networks, plan_network
@@ -195,7 +195,8 @@ def plan_deploy(
     notes += canary_warnings(planner.planned_view, prepared, planner.steps)
     image_volumes = deployment.image_volumes
     detachments = [*find_detachments(view, planner.planned_view, name, image_volumes, is_rollback=bool(restored))]
-    notes += describe_detached_data(detachments)
+    stops = Stops() if is_from_history else find_deploy_stops(view, planner.planned_view, prepared, detachments)
+    notes += describe_detached_data(each for each in detachments if each not in stops.detachments)
     planner.changes += record_returning_volumes(planner.planned_view, name, image_volumes)
     if revised != stack:
         planner.changes.append(PutObject(revised))
@@ -204,9 +205,8 @@ def plan_deploy(
     changed = _has_effect(planner.steps)
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
-    if not is_from_history:
-        plan = replace(plan, stops=find_stops(view, prepared))
-    return PlannedDeploy(plan, planner.changes, has_empty_volumes(detachments))
+    plan = replace(plan, stops=[*stops.texts])
+    return PlannedDeploy(plan, planner.changes, has_empty_volumes(detachments) or stops.needs_reports)
 
 
 def _find_skipped(
@@ -297,7 +297,7 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
     revision = stack.current_revision.number if stack else 0
     notes = [*describe_outdated_networks(view, prepared.translated.networks.values())]
     plan = DeployPlan(name=prepared.name, revision=revision, changed=True, steps=planner.steps, notes=notes)
-    return PlannedDeploy(replace(plan, stops=find_stops(view, requested)), planner.changes)
+    return PlannedDeploy(replace(plan, stops=find_one_off_stops(view, requested)), planner.changes)
 
 
 class _DeployPlanner:

@@ -7,12 +7,17 @@ the deploy that follows.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from common.errors import Conflict
-from common.model import Deployment
+from common.model import Deployment, Node
+from manager.stacks.deploys.backup_stops import find_ignored_backup_stops, find_unknown_target_stops
 from manager.stacks.deploys.database_ports import find_database_port_stops
+from manager.stacks.deploys.empty_volumes import ReplacementFinder, describe_replacements
+from manager.stacks.deploys.footprints import find_deployed_footprints
 from manager.stacks.plans.plan import DeployPlan
 from manager.stacks.plans.translate import PreparedDeployment
+from manager.stacks.volumes.detached_volumes import Detachment
 from manager.store.base import StoreView
 from manager.validation.node_policy import is_development_cluster
 
@@ -23,10 +28,49 @@ class DeployStopped(Conflict):
         self.stops = stops
 
 
-def find_stops(view: StoreView, prepared: PreparedDeployment) -> list[str]:
+class Stops(NamedTuple):
+    """Holds a plan's stops. They name the `detachments`, which therefore need no note.
+
+    With `needs_reports`, one is about a volume that seems new, which another node may just have restored.
+    """
+
+    texts: Sequence[str] = ()
+    detachments: Sequence[Detachment] = ()
+    needs_reports: bool = False
+
+
+def find_deploy_stops(
+    view: StoreView, planned: StoreView, prepared: PreparedDeployment, detachments: Sequence[Detachment]
+) -> Stops:
+    deployment = prepared.deployment
+    if is_development_cluster(view) or deployment.keep_networks:  # the latter marks `stack deploy`
+        return Stops()
+
+    deployed = find_deployed_footprints(view, prepared)
+    replacements = []
+    if not deployment.renew_volumes:
+        replacements = ReplacementFinder(view, planned, prepared, deployed).find(detachments)
+    replacing = {each.new.source for each in replacements}
+    ignored = [text for name, text in find_ignored_backup_stops(view, prepared).items() if name not in replacing]
+
+    texts = [*find_database_port_stops(prepared, deployed)]
+    texts += describe_replacements(prepared.name, replacements)
+    texts += ignored
+    texts += find_unknown_target_stops(view, prepared, deployed)
+    is_accepted = {*ignored} <= {*(deployment.accepted_stops or ())}
+    return Stops(
+        [*dict.fromkeys(texts)],
+        [each.detachment for each in replacements if each.detachment],
+        needs_reports=not is_accepted and view.count(Node) > 1,
+    )
+
+
+def find_one_off_stops(view: StoreView, prepared: PreparedDeployment) -> list[str]:
+    """A one-off command replaces no mount and starts no schedule, but it can publish ports and create volumes."""
     if is_development_cluster(view):
         return []
-    return [*dict.fromkeys(find_database_port_stops(view, prepared))]
+    ports = find_database_port_stops(prepared, find_deployed_footprints(view, prepared))
+    return [*dict.fromkeys(ports), *find_ignored_backup_stops(view, prepared).values()]
 
 
 def check_stops_accepted(plan: DeployPlan, deployment: Deployment) -> None:

@@ -23,8 +23,7 @@ def placement_warnings(view: StoreView, services: Mapping[str, ServiceSpec]) -> 
     if movable := [key for key, spec in services.items() if _keeps_anonymous_volumes(spec) and _can_move(spec, nodes)]:
         yield (
             f"{_format_service_names(movable)}: anonymous volumes stay on their node, so a task that has data "
-            "in one runs only there. Use a named volume, which Shoal can move, replicate and back up. "
-            "It starts empty, so copy existing data into it first"
+            "in one runs only there. Use a named volume, which Shoal can move, replicate and back up"
         )
 
 

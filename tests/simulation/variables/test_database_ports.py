@@ -75,3 +75,25 @@ def test_one_off_command_stops_before_it_publishes(laptop: Checkout, flag: str) 
     assert laptop.cluster.get("/services") == []
     assert HARM not in laptop.shoal("compose run --detach db")
     assert HARM in laptop.shoal(f"compose run --detach --yes {flag} db")
+
+
+@pytest.mark.parametrize("removal", ["down", "down db", "compose rm -fs db", "service rm shop_db"])
+def test_port_stays_deployed_after_a_removal(laptop: Checkout, removal: str) -> None:
+    publish(laptop, "'5432:5432'")
+    laptop.shoal("up --wait --yes")
+    laptop.shoal(removal)
+    assert "publishes" not in laptop.shoal("up -d")
+
+
+def test_port_is_new_again_after_it_was_closed_or_the_data_was_deleted(laptop: Checkout) -> None:
+    publish(laptop, "'5432:5432'")
+    laptop.shoal("up --wait --yes")
+    laptop.shoal("down")
+    publish(laptop, "")
+    laptop.shoal("up --wait")
+    publish(laptop, "'5432:5432'")
+    assert HARM in laptop.shoal("up -d", code=1)
+
+    laptop.shoal("up --wait --yes")
+    laptop.shoal("down -v --yes")
+    assert HARM in laptop.shoal("up -d", code=1)

@@ -22,6 +22,7 @@ from common.settings import DaemonSettings
 from worker.api.access.preview_access import PreviewAccess
 from worker.api.cluster.used_ports import used_ports_headers
 from worker.api.compose_import import with_compose_projects
+from worker.api.projects.backups import BackupLookup
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.versions.negotiation import api_version_of_request
 from worker.api.versions.paths import VERSION_MATCH_KEY
@@ -102,6 +103,7 @@ def deploy_routes(
     manager: LocalManagerClient,
     pool: NodeTunnelPool,
     previews: PreviewAccess,
+    backups: BackupLookup,
 ) -> list[web.RouteDef]:
     """Return the routes that deploy stacks. Register them before `routes`, which matches the same paths."""
 
@@ -127,7 +129,11 @@ def deploy_routes(
             deployment = replace(deployment, notes=notes, local_networks=local_networks)
         stack = request.match_info["name"]
         stale_tasks = find_stale_tasks(stack, deployment, containers.list(), images)
-        deployment = replace(deployment, volumes=_stack_volume_names(volumes, stack), stale_tasks=stale_tasks)
+        deployment = replace(
+            deployment, volumes=_stack_volume_names(volumes, stack, deployment), stale_tasks=stale_tasks
+        )
+        async with http.interrupt_on_disconnect(request):
+            deployment = await backups.annotate(stack, deployment)
         path = f"{_STACKS_PATH}/{quote(stack, safe='')}{action}"
         return await forward_to_manager(
             manager, request, path, msgspec.json.encode(deployment), used_ports_headers(settings, networks, containers)
@@ -142,9 +148,12 @@ def deploy_routes(
     ]
 
 
-def _stack_volume_names(volumes: LocalVolumeStore, stack: str) -> list[str]:
+def _stack_volume_names(volumes: LocalVolumeStore, stack: str, deployment: Deployment) -> list[str]:
+    named = {str(entry.get("name")) for entry in deployment.project.get("volumes", {}).values() if entry.get("name")}
     return [
-        v.name for v in volumes.list() if v.name.startswith(f"{stack}_") or (v.labels or {}).get(STACK_LABEL) == stack
+        v.name
+        for v in volumes.list()
+        if v.name in named or v.name.startswith(f"{stack}_") or (v.labels or {}).get(STACK_LABEL) == stack
     ]
 
 

@@ -1,0 +1,129 @@
+"""Describes the ports, mounts and backup schedules that count as deployed, so that only a change to them stops a deploy.
+
+That includes what a service had when `down` or `rm` removed it without its volumes. The record is stored with the stack's variables,
+because it must outlast the stack. A service that exists takes precedence over its record, so a deploy need not write it.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from common.compose.service_names import compose_service_key, display_service_name
+from common.model import ContainerSpec, Deployment, ServiceSpec, StackVariables
+from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
+from common.model.variables import ServiceFootprint
+from common.notation.backups import BACKUP_LABEL
+from common.specs.bind_mounts import writable_host_paths
+from common.specs.database_ports import DatabasePort, find_database_ports
+from common.specs.volume_labels import REPROVISION_LABEL, mount_placement_labels
+from manager.stacks.checkouts.former_sources import can_create_record
+from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
+from manager.stacks.revisions import find_stack
+from manager.stacks.services.removed_services import MAX_REMOVED_SERVICES
+from manager.stacks.services.renames import stack_services_by_id
+from manager.stacks.variables.variable_scope import find_variables_record
+from manager.stacks.variables.variables import create_variables_record
+from manager.state.previews.previews import find_group_of_stack
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
+
+Footprints = dict[str, ServiceFootprint]  # by compose key
+
+
+class DeployedFootprints(NamedTuple):
+    current: Footprints
+    removed: Footprints
+
+    def find(self, key: str) -> ServiceFootprint | None:
+        return self.current.get(key) or self.removed.get(key)
+
+
+def find_deployed_footprints(view: StoreView, prepared: PreparedDeployment) -> DeployedFootprints:
+    specs = find_service_specs(view, prepared.name)
+    current = {key: describe_footprint(spec) for key, spec in specs.items()}
+
+    record = find_variables_record(view, prepared.name)
+    removed = {**record.footprints} if record else {}
+    removed |= _find_in_revision(view, prepared.name, prepared.services.keys() - current.keys())
+    return DeployedFootprints(current, {key: each for key, each in removed.items() if key not in current})
+
+
+def find_service_specs(view: StoreView, stack: str) -> dict[str, ServiceSpec]:
+    """Return the specs of the stack's services, by compose key."""
+    specs = (service.spec for service in stack_services_by_id(view, stack).values())
+    return {compose_service_key(spec.name, spec.labels): spec for spec in specs}
+
+
+def _find_in_revision(view: StoreView, name: str, keys: Collection[str]) -> Footprints:
+    """`service rm` records nothing, but leaves the service in the current revision."""
+    stack = find_stack(view, name)
+    if stack is None or stack.current_revision.progress.keys().isdisjoint(keys):
+        return {}
+    revision = stack.current_revision
+    specs = prepare_deployment(name, Deployment(project=revision.project)).services
+    return {key: describe_footprint(specs[key]) for key in keys if key in specs and key in revision.progress}
+
+
+def describe_footprint(spec: ServiceSpec) -> ServiceFootprint:
+    volumes = [mount for mount in list_mounts(spec) if mount.type == "volume" and not mount.anonymous]
+    sources = {mount.target: mount.source for mount in volumes if not (mount.read_only or may_start_empty(mount))}
+    sources |= writable_host_paths(spec.task_template)
+    return ServiceFootprint(
+        database_ports=[port.numbers for port in list_database_ports(spec)],
+        data_mounts={posixpath.normpath(target): source for target, source in sources.items()},
+        backups=dict(list_backup_schedules(spec)),
+    )
+
+
+def list_mounts(spec: ServiceSpec) -> Sequence[Mount]:
+    return (spec.task_template.container_spec or ContainerSpec()).mounts
+
+
+def may_start_empty(mount: Mount) -> bool:
+    """Return whether the volume has `empty: allowed`, which is stored in two ways."""
+    labels = mount.volume_options.labels if mount.volume_options else {}
+    return labels.get(EMPTY_LABEL) == EMPTY_ALLOWED or labels.get(REPROVISION_LABEL) == "on"
+
+
+def list_database_ports(spec: ServiceSpec) -> list[DatabasePort]:
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec else []
+    return find_database_ports(display_service_name(spec.name, spec.labels), msgspec.to_builtins(ports))
+
+
+def list_backup_schedules(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
+    """Yield the name of each volume with a schedule, and the schedule's label."""
+    for mount in list_mounts(spec):
+        if schedule := mount_placement_labels(mount).get(BACKUP_LABEL):
+            yield mount.source, schedule
+
+
+def with_removed_footprints(
+    view: StoreView, stack: str, changes: Sequence[Change], removed: Collection[str], *, forgets: bool
+) -> Sequence[Change]:
+    """Add the record to `changes`, which affect only the stack's variables. `removed` has full service names.
+
+    With `forgets`, the records of those services are deleted instead, and all records if no service stays.
+    """
+    pending = (change.object for change in changes if isinstance(change.object, StackVariables))
+    holder = next(pending, find_variables_record(view, stack))
+    previous = holder.footprints if holder else {}
+
+    specs = find_service_specs(view, stack)
+    leaving = {key: describe_footprint(spec) for key, spec in specs.items() if spec.name in removed}
+    footprints = {key: each for key, each in previous.items() if key not in specs}
+    if not forgets:
+        footprints |= {key: each for key, each in leaving.items() if each != ServiceFootprint()}
+    elif leaving.keys() == specs.keys():
+        footprints = {}
+
+    footprints = dict([*footprints.items()][-MAX_REMOVED_SERVICES:])
+    if footprints == previous or find_group_of_stack(view, stack):
+        return changes
+    if holder is None and not can_create_record(view, stack):
+        return changes
+    holder = replace(holder or create_variables_record(view, stack), footprints=footprints)
+    return [DeleteObject(holder) if holder.is_empty else PutObject(holder)]

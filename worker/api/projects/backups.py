@@ -1,0 +1,113 @@
+"""Adds to a deployment what only a daemon knows about its backup targets (manager/stacks/deploys/backup_stops.py)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from common.auth import caller
+from common.compose.errors import ComposeError
+from common.compose.mount_syntax import expand_short_mount_syntax
+from common.compose.names import StackContext
+from common.compose.values import as_list
+from common.errors import NotFound, ShoalError
+from common.masking import mask_credentials
+from common.model import Deployment
+from common.notation.backups import format_backup_label
+from worker.api.backups.backups import BackupExecutor, ListBackupSnapshotsRequest
+from worker.membership.manager_api import LocalManagerClient
+from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot
+from worker.storage.backups.targets import BackupTargetStore
+
+LISTING_TIMEOUT = 20.0  # seconds for which an unreachable target can delay a request
+
+
+class BackupLookup:
+    def __init__(self, executor: BackupExecutor, targets: BackupTargetStore, manager: LocalManagerClient) -> None:
+        self._executor = executor
+        self._targets = targets
+        self._manager = manager
+
+    async def annotate(self, stack: str, deployment: Deployment) -> Deployment:
+        """Set `unknown_local_targets` and `backed_up_volumes`. A target that cannot be read only causes a note."""
+        deployment = replace(deployment, unknown_local_targets=[], backed_up_volumes=[])
+        schedules = dict(_list_scheduled_volumes(stack, deployment))
+        if not schedules:
+            return deployment
+
+        local = {name for target in self._targets.list() for name in (target.name, target.repository)}
+        deployment = replace(deployment, unknown_local_targets=sorted({*schedules.values()} - local))
+
+        new = await self._select_new(schedules.keys() - {*deployment.volumes})
+        # Only stored targets are searched, so that a compose file cannot make the daemon open an address.
+        targets = sorted({schedules[name] for name in new if schedules[name] in local or _is_name(schedules[name])})
+        listings = await asyncio.gather(*map(self._list_volumes, targets))
+
+        backed_up: list[str] = []
+        notes = [*deployment.notes]
+        for target, listing in zip(targets, listings, strict=True):
+            if isinstance(listing, set):
+                backed_up += (name for name in new if schedules[name] == target and name in listing)
+            else:
+                notes.append(_describe_failure(target, listing))
+        return replace(deployment, backed_up_volumes=backed_up, notes=notes)
+
+    async def _select_new(self, names: Collection[str]) -> list[str]:
+        """This only saves listings. The manager decides which volumes are new."""
+        volumes = await self._manager.get("/shoal/v1/cluster/volumes", []) if names else []
+        existing = {volume["Name"] for volume in volumes if volume["Nodes"]}
+        return sorted(name for name in names if name not in existing)
+
+    async def _list_volumes(self, target: str) -> set[str] | Exception:
+        """Return the volumes of which the target has a backup with files. Run it in a task of its own.
+
+        It acts as the daemon, because deploy users cannot list backups. The manager reports only volumes that they are allowed to mount.
+        """
+        caller.set_caller(caller.DAEMON)
+        try:
+            async with asyncio.timeout(LISTING_TIMEOUT):
+                request = ListBackupSnapshotsRequest(target=target)
+                snapshots: list[BackupSnapshot] = await self._executor.list_snapshots(request)
+        except NotFound:
+            return set()
+        except (ShoalError, OSError) as error:  # includes TimeoutError
+            return error
+        return {snapshot.volume for snapshot in snapshots if EMPTY_TAG not in snapshot.tags}
+
+
+def _list_scheduled_volumes(stack: str, deployment: Deployment) -> Iterator[tuple[str, str]]:
+    """Yield the name and the target of each volume with a schedule that a selected service mounts."""
+    project = deployment.project
+    context = StackContext(stack, project)
+    mounted = {*_list_mount_sources(deployment)}
+    for key, volume in project.get("volumes", {}).items():
+        with suppress(
+            KeyError, TypeError, ValueError, ComposeError
+        ):  # no schedule, or an error that the manager reports
+            target = format_backup_label(volume["x-shoal"]["backup"]).partition(" ")[0]
+            if key in mounted:
+                yield context.resolve_name("volumes", key, f"volumes.{key}"), target
+
+
+def _list_mount_sources(deployment: Deployment) -> Iterator[str]:
+    for key, service in deployment.project.get("services", {}).items():
+        if deployment.only and key not in deployment.only:
+            continue
+        with suppress(ComposeError):  # the manager reports it
+            for mount in as_list(service.get("volumes"), key):
+                yield str(expand_short_mount_syntax(mount, key).get("source"))
+
+
+def _is_name(target: str) -> bool:
+    return "/" not in target and ":" not in target
+
+
+def _describe_failure(target: str, error: Exception) -> str:
+    """Only admins get the reason, which can contain the repository's address."""
+    text = f"failed to check backup target {mask_credentials(target)} for earlier backups"
+    if isinstance(error, TimeoutError):
+        return f"{text}: it did not respond within {LISTING_TIMEOUT:.0f}s"
+    return f"{text}: {error}" if caller.current_caller().role == caller.ADMIN else text
