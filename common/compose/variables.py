@@ -32,6 +32,7 @@ UNTRACED_USE = "the compose files"
 DOTENV = ".env"
 COMMIT_VARIABLE = "SHOAL_COMMIT"
 MAX_FILE_NAME_LENGTH = 255
+_DIGEST_LENGTH = 12
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 
 
@@ -260,6 +261,11 @@ def find_variable_keys(
 def _project_key(stored: Mapping[str, str], name: str) -> str:
     imported = variable_key(DOTENV, name)
     return imported if imported in stored else name
+
+
+def digest_text(text: str) -> str:
+    """Return the digest with which the sources of settings record a value."""
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:_DIGEST_LENGTH]
 
 
 def digest_value(stack: str, key: str, value: str) -> str:

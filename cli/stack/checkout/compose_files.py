@@ -7,10 +7,10 @@ import os
 from contextlib import suppress
 from functools import cached_property
 
-from cli.stack.checkout.files import VersionedFile, digest_text
+from cli.stack.checkout.files import VersionedFile
 from cli.stack.checkout.settings import Setting, flatten_project
 from common.compose.spelling import with_current_names
-from common.compose.variables import PROJECT_TEMPLATE
+from common.compose.variables import PROJECT_TEMPLATE, digest_text
 from common.composefile.document import YamlDocument, parse_yaml_documents
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.reader import ProjectFileReader

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 from collections.abc import Iterator
 from contextlib import suppress
@@ -13,12 +12,7 @@ from cli.compose.find import ComposeProject
 from cli.stack.checkout.git_status import is_committed_file, is_untracked_file
 from common.fs.local_git import GitError, find_work_tree, query_git, read_head_commit, run_git
 
-_DIGEST_LENGTH = 12
 _MAX_VERSIONS = 50  # of one file, in which an edit is searched
-
-
-def digest_text(text: str) -> str:
-    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:_DIGEST_LENGTH]
 
 
 class VersionedFile:

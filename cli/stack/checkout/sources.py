@@ -24,7 +24,7 @@ class Source(NamedTuple):
     """Describes what one file supplied to one object. It is the client's form of a SourceFile.
 
     - `digests`: those of its values, by the key of a Setting or the name of a variable. A value that it removes has "".
-    - `edits`: the keys whose values were uncommitted, with the digests that they had in `commit`.
+    - `edits`: the keys whose values were uncommitted, with the digests that they had in `commit`, or in an untracked env file's example.
     - `checkout`: the ID of a CheckoutIdentity.
     """
 
@@ -99,7 +99,7 @@ def _describe_values(checkout: Checkout) -> Iterator[tuple[str, VersionedFile, D
         supplier = read.supplier
         if supplier and (not read.is_overridden or checkout.reads.is_exported(read)):
             key = Setting(read.setting.owner, read.name)
-            edits = {key: supplier.committed.get(read.name, "")} if supplier.has_edit(read.name) else {}
+            edits = {key: supplier.samples.get(read.name, "")} if supplier.has_edit(read.name) else {}
             yield read.kind, supplier.file, {key: supplier.current.get(read.name, "")}, edits
 
 

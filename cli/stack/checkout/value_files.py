@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from enum import Enum, auto
 from functools import cached_property
+from pathlib import Path
 from typing import NamedTuple
 
 from cli.compose.find import ComposeProject
-from cli.stack.checkout.files import VersionedFile, VersionedFiles, digest_text
+from cli.stack.checkout.files import VersionedFile, VersionedFiles
 from cli.stack.checkout.secret_files import list_secret_files
 from cli.stack.checkout.settings import Setting
 from common.compose.errors import ComposeError
 from common.compose.values import as_key_value_map
+from common.compose.variables import digest_text
 from common.composefile.dotenv import find_dotenv_references, find_required_inputs, parse_dotenv
 from common.composefile.env_files import find_env_files
 from common.composefile.interpolate import interpolate, referenced_variables
@@ -26,7 +29,14 @@ INTERPOLATION = "interpolation"
 ENV_FILE = "env_file"
 CONTENT = "content"
 
+_EXAMPLE_SUFFIXES = (".example", ".sample", ".template", ".dist")
 _PROBE = "SHOAL-PROBE-VALUE"
+
+
+class Fallback(Enum):
+    EMPTY = auto()
+    DEFAULT = auto()
+    UNUSED = auto()  # the setting is the same with any value
 
 
 class ValueFile:
@@ -49,6 +59,16 @@ class ValueFile:
     @cached_property
     def committed(self) -> dict[str, str]:
         return self._parse(self.file.committed) if self.file.is_edited else self.current
+
+    @cached_property
+    def samples(self) -> dict[str, str]:
+        """The committed values. Those of an untracked env file are in its example, such as `.env.example`."""
+        if self.file.is_tracked or self._kind == CONTENT:
+            return self.committed
+        for suffix in _EXAMPLE_SUFFIXES:
+            with suppress(OSError):
+                return self._parse(Path(self.file.path + suffix).read_bytes())
+        return {}
 
     def has_edit(self, name: str) -> bool:
         return self.current.get(name) != self.committed.get(name)
@@ -112,26 +132,36 @@ class ValueReads:
         for use in find_variable_uses(self._compose):
             yield from (self._look_up(use, name) for name in sorted(use.names))
 
-    def find_required_interpolations(self) -> Iterator[ValueRead]:
-        """Yield the references without a default, including those in the lines of env files that a setting uses."""
+    def find_inputs(self) -> Iterator[tuple[ValueRead, VariableUse]]:
+        """Yield the references, including those without a default in the lines of env files that a setting uses."""
         for use in find_variable_uses(self._compose):
-            names = self._find_indirect_inputs(use).union(use.required)
-            yield from (self._look_up(use, name) for name in sorted(names))
+            for name in sorted(use.names | self._find_indirect_inputs(use)):
+                yield self._look_up(use, name), use
 
-    def find_empty_interpolations(self, names: Collection[str]) -> Iterator[ValueRead]:
-        """Yield the references to those of `names` that are unset or empty, unless a default takes their place."""
-        empty = {*filter(self._is_empty, names)}
-        if not empty:
-            return
-        for use in find_variable_uses(self._compose):
-            direct = {name for name in use.names & empty if _lacks_default(use, name, self._compose.env)}
-            indirect = self._find_indirect_inputs(use) & empty
-            yield from (self._look_up(use, name) for name in sorted(direct | indirect))
-
-    def _is_empty(self, name: str) -> bool:
+    def is_empty(self, name: str) -> bool:
+        """Return whether the variable is unset or empty."""
         if name in self._compose.env:
             return not self._compose.env[name]
         return not any(values.get(name) for values in self._compose.variables.included.values())
+
+    def predict_fallback(self, use: VariableUse, name: str) -> Fallback:
+        """Return what the setting gets in place of an unset or empty variable."""
+        if name in self._find_indirect_inputs(use):
+            return Fallback.EMPTY
+        declared = Fallback.EMPTY if name in use.required else Fallback.DEFAULT
+        if name not in referenced_variables(use.value):
+            return declared
+
+        try:
+            actual = str(interpolate(use.value, self._compose.env))
+            probed = str(interpolate(use.value, {**self._compose.env, name: _PROBE}))
+        except ComposeError:  # the setting also requires a variable of an included project
+            return declared
+        if actual == probed:
+            return Fallback.UNUSED
+        if _PROBE in probed and len(actual) <= len(probed.replace(_PROBE, "")):
+            return Fallback.EMPTY
+        return Fallback.DEFAULT
 
     def _find_indirect_inputs(self, use: VariableUse) -> set[str]:
         """Return the variables that the lines of env files which the setting uses refer to without a default."""
@@ -193,15 +223,3 @@ class ValueReads:
 
     def _open(self, kind: str, path: str) -> ValueFile:
         return self._opened.setdefault((kind, path), ValueFile(kind, self._files.at(path), self._compose.reader))
-
-
-def _lacks_default(use: VariableUse, name: str, env: Mapping[str, str]) -> bool:
-    """Return whether the setting would contain the empty variable's value, and gets no text in its place."""
-    if name not in referenced_variables(use.value):
-        return name in use.required
-    try:
-        actual = str(interpolate(use.value, env))
-        probed = str(interpolate(use.value, {**env, name: _PROBE}))
-    except ComposeError:  # the setting also requires a variable of an included project
-        return name in use.required
-    return _PROBE in probed and len(actual) <= len(probed.replace(_PROBE, ""))

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.checkout.secret_files import list_secret_files
+from cli.stack.checkout.sources import read_former_edits
+from cli.stack.checkout.value_files import CONTENT
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.deployed.stack import DeployedStack
 
@@ -19,17 +21,35 @@ def check_local_secrets(checkout: Checkout, stack: DeployedStack) -> list[Findin
     files = list_secret_files(project)
     if project.is_followed or not files:
         return []
-    if not is_from_other_directory(stack.summary, project.files.directory):
-        return []
 
-    updated = {step.get("Key") for step in stack.planned_steps if _changes_content(step)}
-    findings = []
+    replaced = _find_replaced_contents(checkout, stack)
+    lines = []
     for key, path in files.items():
         file = checkout.files.at(path)
-        if key in updated and not file.is_committed:
-            text = f"The uncommitted file {file.name} would replace {key}, which another checkout deployed."
-            findings.append(Finding(text, Severity.STOP))
-    return findings
+        is_edited_config = key.startswith("configs.") and file.is_tracked  # it is code, like a compose file
+        if key in replaced and not is_edited_config and not file.is_committed:
+            lines.append(f"The uncommitted file {file.name} would replace {key}, which another checkout deployed.")
+    if not lines:
+        return []
+
+    remedy = "Copy the deployed content from that checkout."
+    return [Finding("\n".join([*lines, remedy]), Severity.STOP, remedy=remedy)]
+
+
+def _find_replaced_contents(checkout: Checkout, stack: DeployedStack) -> set[str]:
+    """Return the secrets and configs that another directory deployed with other content, also before `shoal down`."""
+    if is_from_other_directory(stack.summary, checkout.project.files.directory):
+        return {step.get("Key", "") for step in stack.planned_steps if _changes_content(step)}
+
+    former = read_former_edits(checkout)
+    return {
+        read.setting.owner
+        for read in (checkout.reads.find_all() if former else ())
+        for source in former.get(read.setting.owner, ())
+        if source.kind == read.kind == CONTENT
+        and read.supplier
+        and read.supplier.current.get(CONTENT) != source.digests.get(CONTENT)
+    }
 
 
 def _changes_content(step: Step) -> bool:

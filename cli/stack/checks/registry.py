@@ -12,10 +12,10 @@ from cli.stack.checks.finding import Finding
 from cli.stack.checks.first_deploy_variables import check_defaulted_variables
 from cli.stack.checks.guard.check import check_settings
 from cli.stack.checks.local_secrets import check_local_secrets
-from cli.stack.checks.local_values import check_local_values
 from cli.stack.checks.missing_commit import check_missing_commit
 from cli.stack.checks.origin import check_origin
 from cli.stack.checks.outside_paths import check_outside_paths
+from cli.stack.checks.override_file import check_override_file
 from cli.stack.checks.project_files import check_project_files
 from cli.stack.checks.renamed_directory import check_renamed_directory
 from cli.stack.checks.split_variables import check_split_variables
@@ -48,7 +48,7 @@ class Check(NamedTuple):
 # The findings are reported in this order.
 CHECKS = (
     Check(check_settings, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
-    Check(check_local_values, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
+    Check(check_override_file, DeployMode.UP | DeployMode.WATCH_START | DeployMode.ONE_OFF),
     Check(check_split_variables, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_origin, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_missing_commit, DeployMode.UP | DeployMode.WATCH_START, in_development=False),

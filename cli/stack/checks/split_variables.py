@@ -5,14 +5,17 @@ from __future__ import annotations
 import shlex
 
 from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.settings import Setting
 from cli.stack.checks.finding import Finding, Severity
+from cli.stack.checks.guard.last_deploy import LastDeploy
+from cli.stack.checks.guard.stored_values import find_overridden_stored_values
 from cli.stack.deployed.stack import DeployedStack
 from common.composefile.env_files import find_env_files
 from common.composefile.project_variables import env_file_name
 from common.composefile.variable_uses import find_variable_uses
 
 
-def check_split_variables(checkout: Checkout, _stack: DeployedStack) -> list[Finding]:
+def check_split_variables(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
     """A database would otherwise get another password than its clients. Raises ComposeError."""
     compose = checkout.project.compose
     layers = compose.variables.layers
@@ -20,6 +23,8 @@ def check_split_variables(checkout: Checkout, _stack: DeployedStack) -> list[Fin
         return []
 
     used = {name for use in find_variable_uses(compose) for name in use.names} - layers.shell.keys()
+    last = LastDeploy(checkout, stack)
+    used -= {change.variable for change in find_overridden_stored_values(checkout, last)}  # which the guard reports
     suppliers: dict[str, str] = {}
     for path, provided in compose.variables.files.items():
         suppliers |= dict.fromkeys(used.intersection(provided), env_file_name(path, compose.directory))
@@ -29,9 +34,18 @@ def check_split_variables(checkout: Checkout, _stack: DeployedStack) -> list[Fin
     findings = []
     for file, stored in imported.items():
         names = [name for name in stored if suppliers.get(name) == file and layers.env_files[name] != stored[name]]
+        names = [name for name in names if not _is_deployed(checkout, last, file, name)]
         if names:
             findings.append(_build_finding(checkout.project.name, file, names))
     return findings
+
+
+def _is_deployed(checkout: Checkout, last: LastDeploy, file: str, name: str) -> bool:
+    """Return whether the stack already runs with both values."""
+    compose = checkout.project.compose
+    readers = (key for key in compose["services"] if any(each.name == file for each in find_env_files(key, compose)))
+    settings = (Setting(f"services.{key}", f"environment.{name}") for key in readers)
+    return last.has_value(name) and all(map(last.changes.keeps, settings))
 
 
 def _build_finding(stack: str, file: str, names: list[str]) -> Finding:

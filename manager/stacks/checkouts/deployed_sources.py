@@ -6,7 +6,8 @@ from typing import Any
 
 import msgspec
 
-from common.compose.variables import COMMIT_VARIABLE, LOCAL_ONLY_VARIABLES, variable_key
+from common.compose.file_names import OVERRIDE_FILE_NAMES
+from common.compose.variables import COMMIT_VARIABLE, LOCAL_ONLY_VARIABLES, digest_text, variable_key
 from common.model.stack import VariableTemplate
 
 
@@ -16,6 +17,9 @@ def describe_sources(template: VariableTemplate) -> dict[str, Any]:
     - `Sources`: the files that the client recorded.
     - `Stored`: the variables that have their stored value, which `env apply` or a rollback may have supplied since.
     - `Supplied`: the variables with a value that neither the cluster nor .env had, so it came from the shell or an --env-file.
+    - `SuppliedDigests`: the digests of those values, unless they were committed.
+    - `Checkout`: the ID of the checkout that deployed the object, or "" if it is unknown.
+    - `OverrideFiles`: those among the sources.
     - `Unstorable`: by env file, the variables that a service got from it and that an import skips.
     """
     stored = [name for name, value in template.stored.items() if template.values.get(name) == value]
@@ -28,8 +32,23 @@ def describe_sources(template: VariableTemplate) -> dict[str, Any]:
         "Sources": msgspec.to_builtins(template.sources),
         "Stored": stored,
         "Supplied": _list_supplied_names(template),
+        "SuppliedDigests": _digest_supplied_values(template),
+        "Checkout": template.sources[0].checkout if template.sources else "",
+        "OverrideFiles": [source.file for source in template.sources if source.file in OVERRIDE_FILE_NAMES],
         "Unstorable": unstorable,
     }
+
+
+def _digest_supplied_values(template: VariableTemplate) -> dict[str, str]:
+    committed = {
+        name
+        for source in template.sources
+        if source.kind == "interpolation" and source.tracked
+        for name in source.digests
+        if name not in source.edits
+    }
+    names = (name for name in _list_supplied_names(template) if name not in committed)
+    return {name: digest_text(template.values[name] or "") for name in names}
 
 
 def _list_supplied_names(template: VariableTemplate) -> list[str]:

@@ -71,7 +71,7 @@ def record_service_removal(view: StoreView, name: str, vault: Vault, removed: Co
     if any(not service.pending_delete and service.spec.name not in removed for service in services):
         return record_variable_scope(view, name, vault)
 
-    sources = _select_shell_names(_find_sources_to_keep(view, name, vault)) | find_former_sources(view, name, vault)
+    sources = _without_files(_find_sources_to_keep(view, name, vault)) | find_former_sources(view, name, vault)
     return _record_sources(view, name, vault, sources, read_checked_paths(view, name))
 
 
@@ -122,7 +122,7 @@ def can_create_record(view: StoreView, name: str) -> bool:
 
 
 def _find_sources_to_keep(view: StoreView, name: str, vault: Vault) -> SourcesByObject:
-    """Return all sources if data may depend on an edit, and otherwise only the names of the variables from a shell."""
+    """Return all sources if data may depend on an edit, and otherwise only the variables from a shell and the override files."""
     sources = find_former_sources(view, name, vault)
     had_edits = _has_edits(sources)
     stack = find_stack(view, name)
@@ -134,14 +134,14 @@ def _find_sources_to_keep(view: StoreView, name: str, vault: Vault) -> SourcesBy
 
     if _has_edits(sources) and (has_data or had_edits):
         return sources
-    return _select_shell_names(sources)
+    return _without_files(sources)
 
 
-def _select_shell_names(sources: SourcesByObject) -> SourcesByObject:
+def _without_files(sources: SourcesByObject) -> SourcesByObject:
     return {
-        owner: {"Sources": [], "Supplied": entry["Supplied"]}
+        owner: {**entry, "Sources": [], "Stored": []}
         for owner, entry in sources.items()
-        if entry.get("Supplied")
+        if entry.get("Supplied") or entry.get("OverrideFiles")
     }
 
 

@@ -11,49 +11,39 @@ from cli.stack.checkout.settings import Setting
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.edits import find_lost_edits
-from cli.stack.checks.guard.emptied_variables import find_emptied_variables
 from cli.stack.checks.guard.last_deploy import LastDeploy
-from cli.stack.checks.guard.other_files import find_added_file_changes, find_unread_file_changes
+from cli.stack.checks.guard.lost_values import find_lost_values
+from cli.stack.checks.guard.other_files import find_added_file_changes, find_lost_protections, find_unread_file_changes
+from cli.stack.checks.guard.stored_values import find_overridden_stored_values, find_replaced_stored_values
 from cli.stack.checks.guard.unrecorded_edits import find_unrecorded_edits
-from cli.stack.checks.guard.variables import (
-    find_lost_environment,
-    find_lost_interpolations,
-    find_lost_shell_values,
-    find_replaced_stored_values,
-)
+from cli.stack.checks.guard.variables import find_lost_environment, find_lost_interpolations
 from cli.stack.deployed.stack import DeployedStack
 from common.composefile.normalize import normalize_project
 
-# If several causes explain a change, the first one is reported.
+# If several causes explain a change, the first one that stops the deploy is reported.
 _CHECKS = (
     find_added_file_changes,
     find_unread_file_changes,
+    find_lost_protections,
+    find_overridden_stored_values,
     find_lost_interpolations,
     find_lost_environment,
     find_replaced_stored_values,
     find_lost_edits,
     find_unrecorded_edits,
-    find_lost_shell_values,
+    find_lost_values,
 )
 
 
 def check_settings(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
     last = LastDeploy(checkout, stack)
-    changes: dict[tuple[Setting, str], UnintendedChange] = {}
-    for check in _CHECKS:
-        for change in check(checkout, last):
-            if _takes_effect(checkout, stack, change):
-                changes.setdefault((change.setting, change.variable), change)
+    found = [change for check in _CHECKS for change in check(checkout, last) if _takes_effect(checkout, stack, change)]
+    found.sort(key=lambda change: change.cause.severity is Severity.NOTE)
 
-    emptied = []
-    for change in find_emptied_variables(checkout, last):
-        key = (change.setting, change.variable)
-        is_stopped = key in changes and changes[key].cause.stops_script and not changes[key].cause.is_note
-        if is_stopped or change.setting.service in stack.kept_services or not _takes_effect(checkout, stack, change):
-            continue
-        emptied.append(change)
-        changes.pop(key, None)
-    return _describe_by_cause([*changes.values(), *emptied])
+    changes: dict[tuple[Setting, str], UnintendedChange] = {}
+    for change in found:
+        changes.setdefault((change.setting, change.variable), change)
+    return _describe_by_cause([*changes.values()])
 
 
 def _describe_by_cause(changes: Sequence[UnintendedChange]) -> list[Finding]:
@@ -77,6 +67,8 @@ def _takes_effect(checkout: Checkout, stack: DeployedStack, change: UnintendedCh
         return change.cause.affects_stack or _is_used_by_selection(project, section, name)
     if service in project.inactive:
         return False
+    if service in stack.kept_services and not change.cause.affects_stack:
+        return False
     return not project.only or service in project.only or change.cause.affects_stack
 
 
@@ -98,6 +90,4 @@ def _describe_changes(cause: Cause, changes: Sequence[UnintendedChange]) -> Find
         cause.remedy,
     ]
     text = "\n".join(map(escape_control_chars, lines))
-    if cause.is_note or not cause.stops_script:
-        return Finding(f"WARNING: {text}", Severity.NOTE)
-    return Finding(text, Severity.STOP, remedy=cause.remedy)
+    return Finding(text, cause.severity, remedy=cause.remedy)

@@ -14,6 +14,7 @@ from cli.stack.checkout.repository import lacks_commit
 from cli.stack.checkout.settings import Setting
 from cli.stack.checkout.sources import COMPOSE, INCLUDED, Source
 from cli.stack.checkout.value_files import CONTENT, ENV_FILE, ValueRead
+from cli.stack.checks.finding import Severity
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
 from cli.stack.checks.guard.other_files import has_explicit_files
@@ -37,16 +38,17 @@ def find_lost_edits(checkout: Checkout, last: LastDeploy) -> Iterator[Unintended
     comparison = _ComposeEdits(checkout)
     for owner, source in foreign:
         if source.kind in (COMPOSE, INCLUDED):
-            cause = _describe_edit(source.file)._replace(stops_script=not _may_be_generated(checkout, source))
+            severity = Severity.NOTE if _may_be_generated(checkout, source) else Severity.STOP
+            cause = _describe_edit(source.file)._replace(severity=severity)
             for setting in comparison.find_lost(owner, source):
                 if not last.changes.keeps(setting):
                     yield UnintendedChange(cause, setting)
 
     names = [name for _, source in foreign if source.kind == ENV_FILE for name in source.edits]
-    yield from _find_lost_values(checkout, last, names)
+    yield from _find_edited_values(checkout, last, names)
 
 
-def _find_lost_values(checkout: Checkout, last: LastDeploy, names: Sequence[str]) -> Iterator[UnintendedChange]:
+def _find_edited_values(checkout: Checkout, last: LastDeploy, names: Sequence[str]) -> Iterator[UnintendedChange]:
     causes: dict[str, Cause] = {}  # by file, so that one message lists all of its variables
     for read in checkout.reads.find_all(names):
         for source in last.find_value_sources(read):
@@ -124,7 +126,7 @@ def _loses_edited_value(checkout: Checkout, read: ValueRead, source: Source) -> 
     if supplier is None or not (same_file or is_renamed):
         return False  # the file is not read, which variables.py checks
     if _may_be_generated(checkout, source):
-        return False  # local_values.py and local_secrets.py report it
+        return False  # lost_values.py and local_secrets.py check it
 
     digest = supplier.current.get(read.name, "")
     deployed = source.digests[read.name]

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from cli.stack.checkout.checkout import BY_USER, Checkout
-from cli.stack.checkout.files import digest_text
 from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.checkout.settings import Setting, SettingChanges
 from cli.stack.checkout.sources import (
@@ -20,7 +19,14 @@ from cli.stack.checkout.value_files import ENV_FILE, INTERPOLATION, ValueRead
 from cli.stack.deployed.stack import DeployedStack
 from common.compose.file_names import COMPOSE_FILE_NAMES
 from common.compose.names import Sections
-from common.compose.variables import PROJECT_TEMPLATE, split_variable_key, variable_key
+from common.compose.variables import (
+    DOTENV,
+    PROJECT_TEMPLATE,
+    digest_text,
+    digest_value,
+    split_variable_key,
+    variable_key,
+)
 from common.revision_notes import COMMIT_NOTE_PREFIX
 
 if TYPE_CHECKING:
@@ -99,15 +105,14 @@ class LastDeploy:
     def changes(self) -> SettingChanges:
         return SettingChanges(self._deployed_project, self.directory, self._project.compose)
 
-    @cached_property
-    def loses_protection(self) -> bool:
-        """Whether the deploy removes a route, replicas or a backup schedule."""
-        from cli.stack.checks.guard.protections import removes_protection  # most deploys do not get here
+    def list_lost_protections(self, only: Collection[str] = ()) -> list[str]:
+        """Describe the routes, replicas and backup schedules that the project's services, or `only` some, would lose."""
+        from cli.stack.checks.guard.protections import list_lost_protections  # most deploys do not get here
 
-        services = self._deployed_project["services"]
-        kept = self._stack.other_services.union(self._project.inactive)
-        active = {name: service for name, service in services.items() if name not in kept}
-        return removes_protection({**self._deployed_project, "services": active}, self._project.compose)
+        selected = only or self._project.compose["services"]
+        deployed = self._deployed_project["services"]
+        updated = {name: deployed[name] for name in selected if name in deployed}
+        return list_lost_protections({**self._deployed_project, "services": updated}, self._project.compose)
 
     @property
     def has_lost_selection(self) -> bool:
@@ -124,12 +129,6 @@ class LastDeploy:
         """Whether a followed repository has deployed the stack. `stack sync --force` clears `Commit`."""
         notes = (revision.get("Note", "") for revision in self._revisions)
         return bool(self._followed_commit) or any(note.startswith(COMMIT_NOTE_PREFIX) for note in notes)
-
-    @property
-    def is_new_follow(self) -> bool:
-        """Whether no commit was deployed since the stack last started to follow."""
-        is_recorded = bool(self._stack.detail and self._stack.detail.get("IsNewFollow"))
-        return is_recorded or not self.has_followed_commit
 
     def is_own(self, source: Source) -> bool:
         """Return whether this checkout deployed a compose file. Without Git, a job can unpack the project anew each time."""
@@ -193,16 +192,48 @@ class LastDeploy:
         listed = (file for file in candidates if not self.has_variable_names or read.name in self._names.get(file, ()))
         return recorded | {file for file in listed if not self._was_stored(read.setting.owner, file, read)}
 
-    @cached_property
-    def supplied_names(self) -> set[str]:
-        """The variables whose values came from the shell or an --env-file."""
-        return {name for entry in self._stack.recorded_objects.values() for name in entry.get("Supplied", ())}
+    def find_shell_sources(self, read: ValueRead) -> list[Source]:
+        """Return sources without a file if a shell supplied the value, also before `shoal down`. An unknown digest is "".
+
+        A new object, such as a renamed service, counts as having had the values of all others.
+        """
+        entries = self._entries
+        owner = read.setting.owner
+        # The project's entry has the variables that the lines of env files refer to.
+        owners = [owner, PROJECT_TEMPLATE] if owner in entries else [*entries]
+        for candidate in filter(entries.get, owners):
+            entry = entries[candidate]
+            digests = entry.get("SuppliedDigests", dict.fromkeys(entry.get("Supplied", ()), ""))
+            if read.name not in digests:
+                continue
+
+            checkout = entry.get("Checkout", "")
+            has_recorded_files = checkout and candidate != PROJECT_TEMPLATE
+            if has_recorded_files or not self._may_come_from_env_file(read):
+                checkout = checkout or self._assume_checkout()
+                return [Source(INTERPOLATION, "", {read.name: digests[read.name]}, {}, checkout)]
+        return []
+
+    def _may_come_from_env_file(self, read: ValueRead) -> bool:
+        layers = self._project.compose.variables.layers
+        return bool(layers.env_files.get(read.name)) or not self.find_supplying_files(read) <= {DOTENV}
 
     @cached_property
-    def supplied_by_object(self) -> dict[str, Collection[str]]:
-        """The same by object, including the objects that have not been deployed since `shoal down`."""
-        entries = {**self._project.compose.variables.stored.former, **self._stack.recorded_objects}
-        return {owner: entry.get("Supplied", ()) for owner, entry in entries.items()}
+    def _entries(self) -> dict[str, Mapping[str, Any]]:
+        """The records by object, including the objects that have not been deployed since `shoal down`."""
+        return {**self._project.compose.variables.stored.former, **self._stack.recorded_objects}
+
+    def has_value(self, name: str) -> bool:
+        """Return whether all objects that got the variable from a checkout or a shell run with its current value."""
+        compose = self._project.compose
+        digest = digest_value(self._project.name, name, compose.env.get(name, ""))
+        return [*compose.variables.stored.local_digests.get(name, ())] == [digest]
+
+    def had_value(self, name: str) -> bool:
+        """Return whether that is so, or was so before `shoal down`."""
+        digest = digest_text(self._project.compose.env.get(name, ""))
+        former = self._project.compose.variables.stored.former.values()
+        return self.has_value(name) or any(entry.get("SuppliedDigests", {}).get(name) == digest for entry in former)
 
     def list_environment(self, service: str) -> list[str]:
         """Return the variables that have a value in the service, or that came from an edit before `shoal down`."""

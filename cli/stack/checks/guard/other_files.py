@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterator, Sequence
 
@@ -9,10 +10,14 @@ from cli.stack.checkout.checkout import BY_COMMIT, BY_USER, Checkout
 from cli.stack.checkout.files import VersionedFile
 from cli.stack.checkout.settings import Setting
 from cli.stack.checkout.sources import Source, find_supplied
+from cli.stack.checks.finding import Severity
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
 from common.compose.file_names import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES
 from common.compose.variables import DOTENV, PROJECT_TEMPLATE
+
+# The settings that can declare a route, replicas or a backup schedule.
+_PROTECTION_KEY = re.compile(r"x-shoal\.|(deploy\.)?labels\.|deploy\.(replicas|mode|(x-)?autoscale)|scale$|volumes$")
 
 
 def has_explicit_files(checkout: Checkout) -> bool:
@@ -23,14 +28,40 @@ def has_explicit_files(checkout: Checkout) -> bool:
 def find_unread_file_changes(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
     if has_explicit_files(checkout):
         return
+    for owner, source in _find_unread_sources(checkout, last):
+        if _is_withdrawn(checkout, last, source):
+            continue
+        cause = _describe_unread_file(checkout, last, source)
+        for setting in _find_lost_settings(checkout, last, owner, source):
+            if not _has_successor(checkout, last, source, setting):
+                yield UnintendedChange(cause, setting)
+
+
+def find_lost_protections(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
+    """Yield the routes, replicas and backup schedules that are lost with a file, even if the user chose to leave that out."""
+    lost = [
+        (source, setting)
+        for owner, source in _find_unread_sources(checkout, last)
+        for setting in _find_lost_settings(checkout, last, owner, source)
+        if _PROTECTION_KEY.match(setting.key) and not _has_successor(checkout, last, source, setting)
+    ]
+    protections = last.list_lost_protections(checkout.project.only) if lost else []
+    if not protections:
+        return
+
+    files = [*dict.fromkeys(source.file for source, _ in lost)]
+    if all(checkout.files.named(name).exists for name in files):
+        remedy = advise_files(checkout, [*dict.fromkeys([*last.compose_files, *files])])
+    else:
+        remedy = "Restore the file, or move these settings to another one."
+    cause = Cause(f"Without {', '.join(files)}, the stack would lose {', '.join(protections)}:", remedy)
+    yield from (UnintendedChange(cause, setting) for _, setting in lost)
+
+
+def _find_unread_sources(checkout: Checkout, last: LastDeploy) -> Iterator[tuple[str, Source]]:
     read = {file.name for file in (*checkout.compose_files, *checkout.included_files)}
     for owner, sources in last.find_compose_sources():
-        for source in sources:
-            if source.file not in read and not _is_withdrawn(checkout, last, source):
-                cause = _describe_unread_file(checkout, last, source)
-                for setting in _find_lost_settings(checkout, last, owner, source):
-                    if not _has_successor(checkout, last, source, setting):
-                        yield UnintendedChange(cause, setting)
+        yield from ((owner, source) for source in sources if source.file not in read)
 
 
 def find_added_file_changes(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
@@ -39,7 +70,7 @@ def find_added_file_changes(checkout: Checkout, last: LastDeploy) -> Iterator[Un
     for file in _find_added_files(checkout, last):
         base, *_ = dict(last.find_compose_sources())[PROJECT_TEMPLATE]
         reason = f"The last deploy did not apply {file.name}, which would change:"
-        cause = Cause(reason, _advise_files(checkout, last.compose_files), affects_stack=True)
+        cause = Cause(reason, advise_files(checkout, last.compose_files), affects_stack=True)
         for setting in _find_overridden_settings(checkout, last, file, base):
             yield UnintendedChange(cause, setting)
 
@@ -55,7 +86,7 @@ def _is_temporary(checkout: Checkout, last: LastDeploy, source: Source) -> bool:
     """Return whether this checkout added the file to a deploy, as with -f, and the stack stays as available without it."""
     if source.chosen_by != BY_USER or checkout.project.is_followed or not checkout.identity.matches(source.checkout):
         return False
-    return not (last.has_lost_selection or last.loses_protection)
+    return not (last.has_lost_selection or last.list_lost_protections())
 
 
 def _is_dropped_by_commit(checkout: Checkout, source: Source) -> bool:
@@ -117,18 +148,21 @@ def _find_overridden_settings(checkout: Checkout, last: LastDeploy, file: Versio
 
 def _describe_unread_file(checkout: Checkout, last: LastDeploy, source: Source) -> Cause:
     if _is_dropped_by_commit(checkout, source):
-        confirmation = _advise_files(checkout, [file.name for file in checkout.compose_files])
-        remedy = f"Restore the file's settings, or confirm the new files. {confirmation}"
+        remedy = "Restore the file's settings."
+        if not last.list_lost_protections():
+            confirmation = advise_files(checkout, [file.name for file in checkout.compose_files])
+            remedy = f"Restore the file's settings, or confirm the new files. {confirmation}"
     elif checkout.files.named(source.file).exists:
-        remedy = _advise_files(checkout, [*dict.fromkeys([*last.compose_files, source.file])])
+        remedy = advise_files(checkout, [*dict.fromkeys([*last.compose_files, source.file])])
     else:
         remedy = "Copy the file from the checkout that deployed it, or commit it there."
 
     reason = f"Without {source.file}, these settings would change:"
-    return Cause(reason, remedy, affects_stack=True, stops_script=not _is_temporary(checkout, last, source))
+    severity = Severity.NOTE if _is_temporary(checkout, last, source) else Severity.STOP
+    return Cause(reason, remedy, affects_stack=True, severity=severity)
 
 
-def _advise_files(checkout: Checkout, names: Sequence[str]) -> str:
+def advise_files(checkout: Checkout, names: Sequence[str]) -> str:
     flags = " ".join(f"-f {shlex.quote(name)}" for name in names)
     variable = shlex.quote(f"COMPOSE_FILE={':'.join(names)}")
     return f"Pass `{flags}`, or store the list with `shoal env set -p {checkout.project.name} {variable}`."

@@ -21,11 +21,11 @@ _VOLUME_OPTIONS = {"copies": "replicas", "backup": "the backup schedule"}
 Entry = Mapping[str, Any]
 
 
-def removes_protection(deployed: Sections, compose: MergedComposeFiles) -> bool:
-    """Return whether the loaded project lacks a route or a backup of a revision's project, or has fewer replicas. Raises ComposeError."""
+def list_lost_protections(deployed: Sections, compose: MergedComposeFiles) -> list[str]:
+    """Describe the routes, backups and replicas of a revision's project that the loaded one lacks. Raises ComposeError."""
     deployed = with_current_key_names(deployed)
     kept = dict(_count_protections(_with_path_volumes(compose, deployed)))
-    return any(count > kept.get(name, 0) for name, count in _count_protections(deployed))
+    return sorted({name for name, count in _count_protections(deployed) if count > kept.get(name, 0)})
 
 
 def _with_path_volumes(compose: MergedComposeFiles, deployed: Sections) -> Sections:

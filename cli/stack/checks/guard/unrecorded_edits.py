@@ -5,23 +5,25 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from cli.stack.checkout.checkout import Checkout
-from cli.stack.checkout.files import digest_text
 from cli.stack.checkout.settings import Setting
 from cli.stack.checkout.value_files import CONTENT, ENV_FILE, ValueRead
+from cli.stack.checks.finding import Severity
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
-from common.compose.variables import digest_value, variable_key
+from common.compose.variables import digest_text, digest_value, variable_key
 from common.composefile.env_files import read_env_files
 
 _REMEDY = (
     "Run `shoal up` once in that checkout, which records its edits. Then repeat this command to see how to keep them."
 )
 _LOST_VALUE = Cause("Another checkout deployed uncommitted changes, and had other values for:", _REMEDY)
-_POSSIBLE_EDIT = Cause("Another checkout deployed uncommitted changes, which may include:", _REMEDY, stops_script=False)
+_POSSIBLE_EDIT = Cause(
+    "Another checkout deployed uncommitted changes, which may include:", _REMEDY, severity=Severity.NOTE
+)
 
 
 def find_unrecorded_edits(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
-    """Only a variable that no commit has changed stops a script, because any other change can be a part of the release."""
+    """Only a variable that no commit has changed stops the deploy, because any other change can be a part of the release."""
     source = last.summary.get("Source")
     if last.sources or not last.is_other_directory or not source or not source["Uncommitted"]:
         return

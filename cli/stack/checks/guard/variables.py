@@ -1,4 +1,4 @@
-"""Finds the variables that would lose the value of an env file or a shell, or their stored value."""
+"""Finds the variables that would lose their values because an env file is not read."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.value_files import INTERPOLATION, ValueRead
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
-from common.compose.variables import DOTENV, digest_value, variable_key
+from common.compose.variables import DOTENV
 from common.composefile.env_files import find_env_files
 
 
@@ -18,17 +18,11 @@ def find_lost_interpolations(checkout: Checkout, last: LastDeploy) -> Iterator[U
     if checkout.project.options.env_files:
         return
     for read in checkout.reads.find_interpolations():
-        if read.is_overridden or _has_deployed_value(checkout, read):
+        if read.is_overridden or last.has_value(read.name):
             continue
         for file in sorted(last.find_supplying_files(read) - {each.file.name for each in read.files}):
             if _loses_value(checkout, last, read, file):
                 yield _describe_lost_variable(checkout, read, file)
-
-
-def _has_deployed_value(checkout: Checkout, read: ValueRead) -> bool:
-    compose = checkout.project.compose
-    digest = digest_value(checkout.project.name, read.name, compose.env.get(read.name, ""))
-    return [*compose.variables.stored.local_digests.get(read.name, ())] == [digest]
 
 
 def _loses_value(checkout: Checkout, last: LastDeploy, read: ValueRead, file: str) -> bool:
@@ -39,30 +33,6 @@ def _loses_value(checkout: Checkout, last: LastDeploy, read: ValueRead, file: st
     if read.supplier and was_tracked and checkout.files.named(file).is_absent_from_commit:
         return False  # a commit has renamed the file
     return not last.changes.keeps(read.setting)
-
-
-def find_lost_shell_values(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
-    """Yield the references without a default that the last deploy's shell supplied. They stop only a new follow's first commit."""
-    project = checkout.project
-    if not last.supplied_names:
-        return
-    for read in checkout.reads.find_required_interpolations():
-        is_supplied = read.is_overridden or project.compose.variables.layers.source_of(read.name) == "--env-file"
-        if is_supplied or not _came_from_shell(last, read) or _has_deployed_value(checkout, read):
-            continue
-        if not last.changes.keeps(read.setting):
-            cause = Cause(
-                "An earlier deploy took these variables from its shell, and this one drops their values:",
-                f"Store them with `shoal env set -p {project.name} NAME` or `shoal env import`.",
-                is_note=not (project.is_followed and last.is_new_follow),
-            )
-            yield UnintendedChange(cause, read.setting, read.name)
-
-
-def _came_from_shell(last: LastDeploy, read: ValueRead) -> bool:
-    if read.name not in last.supplied_names or last.find_value_sources(read):
-        return False
-    return last.find_supplying_files(read) <= {DOTENV}
 
 
 def find_lost_environment(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
@@ -102,29 +72,3 @@ def _advise_storing(checkout: Checkout, read: ValueRead, file: str) -> str:
         if any(each.name == file for each in env_files):
             return f"store each value with `shoal env set -p {project.name} {DOTENV}:NAME`"
     return f"store its variables with `shoal env import -p {project.name} {shlex.quote(file)}`"
-
-
-def find_replaced_stored_values(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
-    """Yield the settings in which a committed value, such as a sample password in an --env-file, would replace the stored one."""
-    stack = checkout.project.name
-    compose = checkout.project.compose
-    stored = compose.variables.stored
-    for read in checkout.reads.find_interpolations():
-        supplier = read.supplier
-        if read.is_overridden or not supplier or not supplier.file.is_tracked or supplier.has_edit(read.name):
-            continue
-        file = supplier.file.name
-        value = stored.values.get(variable_key(file, read.name), compose.variables.layers.stored.get(read.name))
-        if value is None or value == compose.env.get(read.name, value) or _has_deployed_value(checkout, read):
-            continue
-
-        sources = last.find_value_sources(read)
-        was_committed = any(source.tracked and read.name not in source.edits for source in sources)
-        local_digests = stored.local_digests.get(read.name)
-        was_local = local_digests and digest_value(stack, read.name, value) not in local_digests
-        if not (was_committed or was_local or last.changes.keeps(read.setting)):
-            cause = Cause(
-                f"The committed {file} would replace the stored values of these variables:",
-                f"Deploy without `--env-file {shlex.quote(file)}`, or remove them with `shoal env unset -p {stack} NAME`.",
-            )
-            yield UnintendedChange(cause, read.setting, read.name)

@@ -1,0 +1,119 @@
+"""Finds the variables whose values came from a shell or an uncommitted env file, and would be lost.
+
+Another value of the same kind, such as a build number or a rotated secret, is intended. Otherwise:
+
+1. An empty value, a sample and a default are losses. CI systems pass a secret that does not exist as an empty value.
+2. The checkout that supplied a value is allowed to leave it out if a default applies, and to return its own file to the sample.
+3. A switch such as DEBUG=1 is no secret, so the directory that set it is allowed to drop it in any way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.sources import Source
+from cli.stack.checkout.value_files import ENV_FILE, Fallback, ValueRead
+from cli.stack.checks.guard.cause import Cause, UnintendedChange
+from cli.stack.checks.guard.last_deploy import LastDeploy
+from common.compose.variables import digest_text
+from common.composefile.variable_uses import VariableUse
+
+_EMPTY = digest_text("")
+_SWITCHES = {
+    digest_text(spelling)
+    for word in ("0", "1", "false", "true", "no", "yes", "off", "on")
+    for spelling in (word, word.upper(), word.title())
+}
+
+
+def find_lost_values(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
+    cause = Cause(
+        "These variables would lose their deployed values to an empty one, a sample or a default:",
+        f"Supply the values again, or store them with `shoal env set -p {checkout.project.name} NAME`.",
+    )
+    for read in (*_find_interpolations(checkout, last), *_find_environment(checkout, last)):
+        if not last.changes.keeps(read.setting):
+            yield UnintendedChange(cause, read.setting, read.name)
+
+
+def _find_interpolations(checkout: Checkout, last: LastDeploy) -> Iterator[ValueRead]:
+    stored = checkout.project.compose.variables.layers.stored
+    for read, use in checkout.reads.find_inputs():
+        if read.is_overridden or read.name in stored or last.has_value(read.name):
+            continue
+        sources = last.find_value_sources(read) or last.find_shell_sources(read)
+        if any(_loses_interpolation(checkout, last, read, use, source) for source in sources):
+            yield read
+
+
+def _loses_interpolation(
+    checkout: Checkout, last: LastDeploy, read: ValueRead, use: VariableUse, source: Source
+) -> bool:
+    compose = checkout.project.compose
+    if source.digests[read.name] == _EMPTY or _withdraws_switch(last, read, source):
+        return False
+    is_emptied_by_shell = compose.variables.layers.source_of(read.name) == "shell"
+    if source.file and not is_emptied_by_shell and not _is_rewritten(read, source):
+        return False
+    if not checkout.reads.is_empty(read.name):
+        return _gets_sample(last, read, source)
+
+    fallback = checkout.reads.predict_fallback(use, read.name)
+    if fallback is Fallback.DEFAULT:
+        return read.name in compose.env or not last.is_own(source)
+    return fallback is Fallback.EMPTY
+
+
+def _find_environment(checkout: Checkout, last: LastDeploy) -> Iterator[ValueRead]:
+    for service in checkout.project.compose["services"]:
+        sources = [source for source in last.sources.get(f"services.{service}", ()) if source.kind == ENV_FILE]
+        names = [name for source in sources for name in source.digests]
+        for read in checkout.reads.find_environment(service, names) if names else ():
+            if any(_loses_environment(last, read, source) for source in last.find_value_sources(read)):
+                yield read
+
+
+def _loses_environment(last: LastDeploy, read: ValueRead, source: Source) -> bool:
+    if read.is_overridden or source.file not in (each.file.name for each in read.files):
+        return False
+    if source.digests[read.name] in ("", _EMPTY) or _withdraws_switch(last, read, source):
+        return False
+    if not _is_rewritten(read, source):
+        return False
+
+    digest = read.supplier.current.get(read.name) if read.supplier else None
+    if digest is None:
+        return not last.is_own(source)
+    return digest == _EMPTY or _gets_sample(last, read, source)
+
+
+def _withdraws_switch(last: LastDeploy, read: ValueRead, source: Source) -> bool:
+    return source.digests[read.name] in _SWITCHES and (last.is_own(source) or not last.is_other_directory)
+
+
+def _is_rewritten(read: ValueRead, source: Source) -> bool:
+    """Return whether a file's uncommitted value has changed. edits.py decides whether a committed one may replace it."""
+    deployed = source.digests[read.name]
+    is_sample = source.edits.get(read.name, deployed if source.tracked else "") == deployed
+    if is_sample or not deployed:
+        return False
+
+    supplier = read.supplier
+    if supplier is None:
+        return True
+    is_committed = supplier.file.is_tracked and not supplier.has_edit(read.name)
+    return not is_committed and supplier.current.get(read.name) != deployed
+
+
+def _gets_sample(last: LastDeploy, read: ValueRead, source: Source) -> bool:
+    supplier = read.supplier
+    deployed = source.digests[read.name]
+    if supplier is None or not deployed or supplier.current.get(read.name) == deployed:
+        return False
+
+    is_sample = supplier.current.get(read.name) == supplier.samples.get(read.name)
+    if source.file:
+        return is_sample and read.name in source.edits and not last.is_own(source)
+    has_git = supplier.file.is_tracked or bool(supplier.file.commit)
+    return is_sample if has_git else not last.is_own(source)  # without Git, any file may hold samples
