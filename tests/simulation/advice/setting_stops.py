@@ -4,6 +4,7 @@ import os
 import re
 from unittest.mock import patch
 
+from cli.api.client import DaemonClient
 from tests.simulation.advice.stop import Remedy, Stop, accept
 from tests.simulation.advice.team import SECRET, Clone, Team, compose
 
@@ -17,6 +18,36 @@ REFERENCE = compose("environment: ['URL=db:${KEY:-sample}']")
 
 def forget_file(team: Team) -> None:
     team.deploy(compose() | {"production.yaml": ROUTE}, flags="-f compose.yaml -f production.yaml")
+
+
+def name_fewer_files(team: Team) -> None:
+    team.up += " -f compose.yaml"
+    team.deploy(compose() | {"production.yaml": ROUTE}, flags="-f production.yaml")
+
+
+def replace_files(team: Team, text: str) -> None:
+    team.drop_flags("-f compose.yaml")
+    if text.startswith("-f"):
+        team.add_flags(text)
+    else:
+        team.run_here(text)
+
+
+def deploy_override_file_first(team: Team) -> None:
+    team.monkeypatch.setattr(DaemonClient, "is_remote", True)
+    team.start(compose() | {OVERRIDE: "services: {web: {user: developer}}"})
+
+
+def export_stored_variable(team: Team) -> None:
+    team.start(REFERENCE)
+    team.laptop.shoal(f"env set -p shop KEY={SECRET}")
+    team.laptop.shoal(team.up)
+    team.monkeypatch.setenv("KEY", "sample")
+
+
+def have_other_secret_file(team: Team) -> None:
+    team.deploy(compose("configs: [key]", "configs: {key: {file: key}}"), {"key": SECRET})
+    team.steps.append(lambda job: job.write({"key": "sample"}))
 
 
 def lack_override_file(team: Team) -> None:
@@ -105,10 +136,9 @@ def store_and_drop_option(team: Team, text: str) -> None:
     team.drop_flags(text)
 
 
-def lack_shell_value_of_a_strict_stack(team: Team) -> None:
+def lack_shell_value(team: Team) -> None:
     with patch.dict(os.environ, KEY=SECRET):
         team.deploy(compose("user: '${KEY}'"))
-    team.laptop.shoal("stack strict on shop")
 
 
 def follow_repository_after_a_deploy_with_shell_values(team: Team) -> None:
@@ -154,6 +184,7 @@ def keep_secret(quote: str, follow=Team.run_there) -> Remedy:
 
 ACCEPT_SAMPLE = accept(has="sample", lacks=SECRET)
 LOST_VALUES = "these variables would lose their deployed values"
+EMPTIED_VALUES = "to an empty one, a sample or a default"
 LOST_SETTINGS = "these settings would change"
 LOST_EDIT = "Another checkout deployed an uncommitted edit of"
 ENV_FILE_OPTION_REMEDIES = [
@@ -163,6 +194,38 @@ ENV_FILE_OPTION_REMEDIES = [
 ]
 
 SETTING_STOPS = [
+    Stop(
+        name_fewer_files,
+        "the stack would lose",
+        [
+            Remedy("-f", replace_files, HOSTNAME),
+            Remedy("shoal env set", replace_files, HOSTNAME),
+            accept(lacks=HOSTNAME),
+        ],
+    ),
+    Stop(
+        deploy_override_file_first,
+        "which often holds development settings",
+        [
+            Remedy("-f", Team.add_flags, lacks="developer"),
+            Remedy("shoal env set", Team.run_here, lacks="developer"),
+            accept(has="developer"),
+        ],
+    ),
+    Stop(
+        export_stored_variable,
+        "would replace the stored values",
+        [
+            keep_secret("Unset them in the shell", lambda team, _: team.monkeypatch.delenv("KEY")),
+            Remedy("shoal env unset", Team.run_here, has="sample", lacks=SECRET),
+            ACCEPT_SAMPLE,
+        ],
+    ),
+    Stop(
+        have_other_secret_file,
+        "which another checkout deployed",
+        [copy("Copy the deployed content", "key", SECRET), ACCEPT_SAMPLE],
+    ),
     Stop(
         forget_file,
         LOST_SETTINGS,
@@ -190,8 +253,6 @@ SETTING_STOPS = [
                 lambda team, _: team.commit(compose(f"x-shoal: {{web: '{HOSTNAME}:80'}}")),
                 HOSTNAME,
             ),
-            Remedy("-f", Team.run_once, lacks=HOSTNAME),
-            Remedy("shoal env set", Team.run_here, lacks=HOSTNAME),
             accept(lacks=HOSTNAME),
         ],
     ),
@@ -224,7 +285,7 @@ SETTING_STOPS = [
     ),
     Stop(
         pass_committed_env_file,
-        "would replace the stored values",
+        "would replace the stored values of these",
         [
             keep_secret("--env-file", Team.drop_flags),
             Remedy("shoal env unset", Team.run_here, has="sample", lacks=SECRET),
@@ -256,15 +317,15 @@ SETTING_STOPS = [
     ),
     Stop(
         follow_repository_after_a_deploy_with_shell_values,
-        "took these variables from its shell",
+        EMPTIED_VALUES,
         [
             keep_secret("shoal env set", Team.run_here),
             Remedy("shoal stack sync --yes", Team.run_here, lacks=SECRET),
         ],
     ),
     Stop(
-        lack_shell_value_of_a_strict_stack,
-        "would empty variables that the last deploy took from its shell",
+        lack_shell_value,
+        EMPTIED_VALUES,
         [keep_secret("shoal env set", Team.run_here), accept(lacks=SECRET)],
     ),
     Stop(

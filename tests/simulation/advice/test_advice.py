@@ -89,9 +89,9 @@ def is_stop(node: ast.AST, module: str) -> bool:
         case ast.Raise():
             return module in RAISING_MODULES
         case ast.Attribute(value=ast.Name("Severity"), attr="STOP" | "ERROR"):
-            return True
+            return "/guard/" not in module  # whose causes count instead
         case ast.Call(func=ast.Name("Cause")):
-            return "stops_script=False" not in ast.unparse(node)
+            return "Severity.NOTE" not in ast.unparse(node)
         case ast.Call(func=ast.Attribute(value=ast.Attribute(attr="blockers"))):
             return True
     return False

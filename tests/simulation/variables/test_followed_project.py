@@ -23,12 +23,23 @@ def follow(laptop: Checkout, files: dict[str, str], flags: str = "", code: int =
     "files",
     [
         {"docker-compose.yml": BASE},
-        {"compose.yaml": BASE, "compose.override.yaml": OVERRIDE},
         {"compose.yaml": BASE, "b.yaml": OVERRIDE, ".env": "COMPOSE_FILE=compose.yaml:b.yaml"},
     ],
 )
 def test_commit_and_clone_use_the_same_files(laptop: Checkout, files: dict[str, str]) -> None:
     follow(laptop, files)
+    laptop.write(files)
+    laptop.shoal("up --wait -p shop")
+    laptop.shoal("stack sync --force shop")
+    assert laptop.revision() == 1
+
+
+def test_first_commit_needs_consent_for_an_override_file(laptop: Checkout) -> None:
+    files = {"compose.yaml": BASE, "compose.override.yaml": OVERRIDE}
+    follow(laptop, files, code=1)
+    assert "would apply compose.override.yaml" in laptop.cluster.get(STACK_PATH)["Trouble"]
+
+    laptop.shoal("stack sync --yes shop")
     laptop.write(files)
     laptop.shoal("up --wait -p shop")
     laptop.shoal("stack sync --force shop")

@@ -58,12 +58,39 @@ def test_bare_up_stops_before_it_removes_production_settings(
     clone.shoal("up -d", 0 if is_own_file and loss.endswith("user") else 1)
 
 
-@pytest.mark.parametrize("flags", ["--yes", "-f compose.yaml"])
-def test_explicit_command_removes_production_settings(laptop: Checkout, flags: str) -> None:
+@pytest.mark.parametrize("flags", ["", "-f compose.yaml"])
+def test_only_yes_removes_a_route_with_its_file(laptop: Checkout, flags: str) -> None:
     laptop.write({"compose.yaml": BASE, "production.yaml": ROUTE})
     laptop.shoal(f"up --no-start {BOTH_FILES}")
-    laptop.shoal(f"up --no-start {flags}")
+    assert laptop.shoal(f"up --no-start {flags}", 1).count("Without production.yaml") == 1
+    laptop.shoal(f"up --no-start --yes {flags}")
     assert laptop.revision() == 2
+    laptop.shoal(f"up --no-start {flags}")
+
+
+@pytest.mark.parametrize(
+    ("production", "loss"),
+    [
+        (ROUTE, "the route shop.example.com"),
+        ("services: {api: {deploy: {replicas: 3}}}", "replicas of service api"),
+        ("volumes: {data: {x-shoal: {copies: 2}}}", "replicas of volume data"),
+        ("x-shoal: {paths: {./media: {copies: 2}}}", "replicas of volume"),
+    ],
+)
+def test_explicit_files_name_the_protection_that_they_drop(laptop: Checkout, production: str, loss: str) -> None:
+    laptop.write({"compose.yaml": BASE, "production.yaml": production})
+    laptop.shoal(f"up --no-start {BOTH_FILES}")
+    assert f"the stack would lose {loss}" in laptop.shoal("up --no-start -f compose.yaml", 1)
+
+
+def test_explicit_files_can_drop_other_settings_and_be_renamed(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": BASE, "production.yaml": ROUTE, "debug.yaml": service("user: root")})
+    laptop.shoal(f"up --no-start {BOTH_FILES} -f debug.yaml")
+    assert "Without" not in laptop.shoal(f"up --no-start {BOTH_FILES}")
+    laptop.shoal("up --no-start -f compose.yaml web")
+
+    (laptop.directory / "production.yaml").rename(laptop.directory / "live.yaml")
+    assert "Without" not in laptop.shoal("up --no-start -f compose.yaml -f live.yaml")
 
 
 def service(settings: str) -> str:
@@ -91,7 +118,7 @@ def test_only_the_same_checkout_can_drop_a_temporary_file(
     if origin_format == "0.2.0":  # which recorded no checkout
         assert BOTH_FILES in laptop.shoal("up --no-start", 1)
         return
-    assert "WARNING: Without production.yaml, these settings" in laptop.shoal("up --no-start")
+    assert "Without production.yaml, these settings" in laptop.shoal("up --no-start")
     assert laptop.cluster.get(STACK_PATH)["Revisions"][-1]["Project"] == before
 
 
@@ -131,7 +158,7 @@ def test_development_node_questions_only_another_directory(
     deploy_and_clone(laptop, clone, tracked, {"app.env": "DEBUG=1"})
     clone.shoal("up --no-start", 1)
 
-    monkeypatch.setattr("cli.stack.confirm.confirmation.is_interactive", lambda: True)
+    monkeypatch.setattr("cli.consent.is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", decline)
     laptop.shoal(f"up --no-start {BOTH_FILES}")
     (laptop.directory / "app.env").unlink()

@@ -194,7 +194,7 @@ def test_moved_project_removes_its_own_services(laptop: Checkout) -> None:
 
 def test_job_without_git_can_remove_its_override_file_in_a_new_directory_at_the_same_path(laptop: Checkout) -> None:
     (laptop.directory / "compose.yaml").write_text(compose()["compose.yaml"])
-    laptop.write({OVERRIDE: "services: {web: {deploy: {replicas: 2}}}"})
+    laptop.write({OVERRIDE: "services: {web: {user: www}}"})
     laptop.shoal(UP)
     earlier = laptop.directory.rename(laptop.directory.with_name("earlier"))
     shutil.copytree(earlier, laptop.directory, ignore=shutil.ignore_patterns(OVERRIDE))

@@ -17,11 +17,11 @@ def test_stored_variables_outrank_only_the_dotenv_file(laptop: Checkout) -> None
     laptop.shoal("env set B=stored C=stored")
     with patch.dict(os.environ, C="shell"):
         plan = laptop.shoal("plan", 2)
-        laptop.shoal("up -d")
+        laptop.shoal("up -d --yes")
     assert "Variables from .env: A\nVariables from cluster: B\nVariables from shell: C" in plan
     assert laptop.environment() == {"A": "file-stored", "B": "stored", "C": "shell"}
 
-    laptop.shoal("up -d --env-file other.env")
+    laptop.shoal("up -d --yes --env-file other.env")
     assert laptop.environment() == {"A": "flag", "B": "flag", "C": "stored"}
 
 

@@ -1,0 +1,211 @@
+"""Tests which changes of local values stop a deploy, and that ordinary ones pass without a warning."""
+
+import os
+from unittest.mock import patch
+
+import pytest
+
+from cli.api.client import DaemonClient
+from cli.stack.deployed.node import DeployTargetNode
+from tests.harness.git_repository import GitRepository
+from tests.simulation.variables.checkout import Checkout
+
+pytestmark = pytest.mark.long
+
+UP = "up --no-start"
+LOSS = "to an empty one, a sample or a default: KEY\n"
+OVERRIDDEN = "would replace the stored values of these variables: KEY\n"
+PLAIN = "environment: {KEY: '${KEY}'}"
+DEFAULT = "environment: {KEY: '${KEY:-changeme}'}"
+ENV_FILE = "env_file: .env"
+
+
+class Pipeline:
+    """Runs each job in a new shallow clone, in a new directory."""
+
+    def __init__(self, laptop: Checkout) -> None:
+        self._laptop = laptop
+        self._repository = GitRepository(laptop.directory / "repository")
+        self._job_count = 0
+
+    def commit(self, web: str, files: dict[str, str] | None = None, rest: str = "") -> None:
+        service = f"web: {{image: 'app:${{TAG:-1}}', volumes: ['data:/data'], {web}}}"
+        compose = f"name: shop\nservices: {{{service}}}\nvolumes: {{data: {{}}}}\n{rest}"
+        self._repository.commit({"compose.yaml": compose, **(files or {})})
+
+    def start_job(self, files: dict[str, str] | None = None) -> Checkout:
+        self._job_count += 1
+        job = Checkout(self._laptop.cluster, self._laptop.directory / f"job{self._job_count}")
+        url = self._repository.directory.as_uri()
+        self._repository.git("clone", "-q", "--depth=1", url, str(job.directory))
+        job.write(files or {})
+        return job
+
+
+@pytest.fixture
+def pipeline(laptop: Checkout) -> Pipeline:
+    return Pipeline(laptop)
+
+
+def expect_pass(checkout: Checkout, flags: str = "", **shell: str) -> None:
+    with patch.dict(os.environ, shell):
+        output = checkout.shoal(f"{UP} {flags}")
+    lines = [line for line in output.splitlines() if "variable is not set" not in line]  # as in Compose
+    assert [line for line in lines if "WARNING" in line or "would" in line] == []
+
+
+def expect_stop(checkout: Checkout, text: str, flags: str = "", **shell: str) -> None:
+    with patch.dict(os.environ, shell):
+        output = checkout.shoal(f"{UP} {flags}", 1)
+    assert (output.count(text), output.count("would")) == (1, 1), output
+    assert "hunter2" not in output
+
+
+@pytest.mark.parametrize("shell", [{}, {"KEY": ""}])
+@pytest.mark.parametrize("is_down", [False, True])
+@pytest.mark.parametrize(("web", "files"), [(PLAIN, {}), (PLAIN, {".env": "KEY=sample"}), (DEFAULT, {})])
+def test_job_without_its_secret_stops_with_one_finding(
+    pipeline: Pipeline, web: str, files: dict[str, str], is_down: bool, shell: dict[str, str]
+) -> None:
+    pipeline.commit(web, files)
+    job = pipeline.start_job()
+    expect_pass(job, KEY="hunter2")
+    if is_down:
+        job.shoal("down")
+    expect_stop(pipeline.start_job(), LOSS, **shell)
+    expect_pass(pipeline.start_job(), KEY="rotated")
+
+
+@pytest.mark.parametrize("line", ["KEY=", "", "KEY=sample"])
+@pytest.mark.parametrize("web", [PLAIN, DEFAULT, ENV_FILE])
+def test_generated_env_file_can_rotate_a_secret_but_not_lose_it(pipeline: Pipeline, web: str, line: str) -> None:
+    pipeline.commit(web, {".env.example": "KEY=sample"})
+    expect_pass(pipeline.start_job({".env": "TAG=1\nKEY=first"}))
+    expect_pass(pipeline.start_job({".env": "TAG=2\nKEY=hunter2"}))
+
+    job = pipeline.start_job({".env": f"TAG=3\n{line}"})
+    expect_stop(job, LOSS)
+    job.shoal(f"{UP} --yes")
+    expect_pass(pipeline.start_job({".env": f"TAG=4\n{line}"}))
+
+
+@pytest.mark.parametrize("web", [PLAIN, DEFAULT, ENV_FILE])
+def test_reused_workspace_cannot_empty_a_secret(pipeline: Pipeline, web: str) -> None:
+    pipeline.commit(web)
+    job = pipeline.start_job({".env": "KEY=hunter2"})
+    expect_pass(job)
+    job.write({".env": "KEY="})
+    expect_stop(job, LOSS)
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+@pytest.mark.parametrize(
+    ("reference", "files"),
+    [("DEBUG", {}), ("DEBUG=${DEBUG:-}", {}), ("DEBUG=${DEBUG:-0}", {}), ("DEBUG", {".env": "DEBUG=0"})],
+)
+def test_checkout_can_drop_its_switch(pipeline: Pipeline, reference: str, files: dict[str, str], is_down: bool) -> None:
+    pipeline.commit(f"environment: ['{reference}']", files)
+    laptop = pipeline.start_job()
+    expect_pass(laptop, TAG="v2", DEBUG="1")
+    if is_down:
+        laptop.shoal("down")
+    expect_pass(laptop, TAG="v2")
+    expect_pass(laptop)
+
+
+@pytest.mark.parametrize("value", ["", "next"])
+@pytest.mark.parametrize("is_down", [False, True])
+@pytest.mark.parametrize(("web", "flags"), [(PLAIN, ""), (ENV_FILE, ""), (PLAIN, "--env-file live.env")])
+def test_commit_can_empty_or_change_a_value(
+    pipeline: Pipeline, web: str, flags: str, is_down: bool, value: str
+) -> None:
+    name = "live.env" if flags else ".env"
+    pipeline.commit(web, {name: "KEY=first"})
+    job = pipeline.start_job()
+    expect_pass(job, flags)
+    if is_down:
+        job.shoal("down")
+    pipeline.commit(web, {name: f"KEY={value}"})
+    expect_pass(pipeline.start_job(), flags)
+    assert job.environment() == {"KEY": value}
+
+
+@pytest.mark.parametrize("web", [PLAIN, ENV_FILE])
+def test_commit_can_change_the_example_that_jobs_copy(pipeline: Pipeline, web: str) -> None:
+    for value in ("first", "second", ""):
+        pipeline.commit(web, {".env.example": f"KEY={value}"})
+        expect_pass(pipeline.start_job({".env": f"KEY={value}"}))
+
+
+@pytest.mark.parametrize("value", ["local", ""])
+@pytest.mark.parametrize(("web", "files"), [(PLAIN, {}), ("user: $URL", {".env": "URL=db:${KEY}"})])
+def test_shell_needs_consent_once_to_replace_a_stored_value(
+    pipeline: Pipeline, web: str, files: dict[str, str], value: str
+) -> None:
+    pipeline.commit(web, files)
+    laptop = pipeline.start_job()
+    laptop.shoal("env set KEY=hunter2")
+    expect_pass(laptop, TAG="2", KEY="hunter2")
+    expect_stop(laptop, OVERRIDDEN, TAG="2", KEY=value)
+
+    with patch.dict(os.environ, KEY=value):
+        laptop.shoal(f"{UP} --yes")
+    expect_pass(laptop, TAG="3", KEY=value)
+
+
+def test_override_of_a_stored_value_stays_accepted_after_down(pipeline: Pipeline) -> None:
+    pipeline.commit(PLAIN)
+    laptop = pipeline.start_job()
+    laptop.shoal("env set KEY=hunter2")
+    with patch.dict(os.environ, KEY="local"):
+        laptop.shoal(f"{UP} --yes")
+    laptop.shoal("down")
+    expect_pass(laptop, KEY="local")
+
+
+def test_uncommitted_env_file_option_cannot_replace_a_stored_value(pipeline: Pipeline) -> None:
+    pipeline.commit(PLAIN)
+    laptop = pipeline.start_job({"dev.env": "KEY=local"})
+    laptop.shoal("env set KEY=hunter2")
+    expect_stop(laptop, OVERRIDDEN, "--env-file dev.env")
+
+
+def test_secret_file_stays_protected_after_down(pipeline: Pipeline) -> None:
+    pipeline.commit("secrets: [key]", rest="secrets: {key: {file: key}}")
+    job = pipeline.start_job({"key": "hunter2"})
+    expect_pass(job)
+    job.shoal("down")
+    expect_stop(pipeline.start_job({"key": "test"}), "would replace secrets.key")
+    expect_pass(pipeline.start_job({"key": "hunter2"}))
+
+
+def test_checkout_can_edit_a_tracked_config(pipeline: Pipeline) -> None:
+    pipeline.commit("configs: [site]", {"site": "first"}, "configs: {site: {file: site}}")
+    expect_pass(pipeline.start_job())
+    expect_pass(pipeline.start_job({"site": "edited"}))
+
+
+OVERRIDE = {"compose.override.yaml": "services: {web: {user: developer}}"}
+
+
+def test_only_a_first_remote_deploy_needs_consent_for_the_override_file(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(DaemonClient, "is_remote", True)
+    pipeline.commit("user: www", OVERRIDE)
+    job = pipeline.start_job()
+    expect_stop(job, "would apply compose.override.yaml")
+    assert "would apply compose.override.yaml" in job.shoal("compose run --detach web", 1)
+    expect_pass(job, "-f compose.yaml -f compose.override.yaml")
+    expect_pass(job)
+    job.shoal("down")
+    expect_pass(pipeline.start_job())
+
+
+def test_remote_development_node_applies_the_override_file(pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(DaemonClient, "is_remote", True)
+    monkeypatch.setattr(DeployTargetNode, "is_development", True)
+    pipeline.commit("user: www", OVERRIDE)
+    job = pipeline.start_job()
+    expect_pass(job)
+    assert job.container()["User"] == "developer"
