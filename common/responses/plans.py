@@ -68,6 +68,7 @@ class Plan(TypedDict):
     HasVolumeScope: NotRequired[bool]  # a removal has applied the VolumeScope
     NoStart: NotRequired[bool]
     RestoredVariables: NotRequired[list[str]]
+    RestoredRevision: NotRequired[int]  # the revision whose values the RestoredVariables get
     RestoredValues: NotRequired[list[str]]
     Import: NotRequired[ComposeImportJson]
     Bases: NotRequired[dict[str, ServiceBasesJson]]

@@ -43,7 +43,11 @@ def follow_daily(node: Node) -> None:
         reader.run("shoal up --wait")
         assert "Stack gallery: working" in reader.run_through("shoal status")
         assert "Python 3" in reader.run_through("shoal compose run")
-        assert "environment.DJANGO_SECRET_KEY" in reader.run_through("--apply")
+        reader.run_through("pg_restore")
+        # Since 0.9.0, a plain rollback stops before it resets a stored value, and prints the command that goes ahead.
+        undo = "shoal rollback 2>stop || $(grep -o 'shoal rollback --to [0-9]*' stop)"
+        assert "environment.DJANGO_SECRET_KEY" in reader.run_block("--apply", {"shoal rollback": undo})
+        reader.skip_through("--apply")
         assert reader.run(READ_KEY) == "one\n"
         assert "maintenance (503)" in reader.run_through("shoal web ls")
         assert len(node.lab.cluster.running("gallery_web")) == 2

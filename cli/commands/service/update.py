@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
-from cli.api.urls import object_path, with_query
+from cli.api.urls import object_path
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.field import request_field_option
@@ -21,17 +19,11 @@ from cli.service import collections, scalars
 from cli.service.collections import get_dotted_path
 from cli.service.pinning import pin_image_digest, service_registry_auth_headers
 from cli.service.references import resolve_network_id, resolve_spec_references
-from cli.service.restored_values import confirm_restored_values
 from cli.service.scalars import CONTAINER_SPEC, split_shell_command
 from cli.service.spec import ServiceFlags, apply_update_options
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
-from cli.show.prompt import is_interactive
 from cli.stack.confirm.announce import announce_remote_target
-from common.compose.names import STACK_LABEL
-
-if TYPE_CHECKING:
-    from common.responses.plans import Plan
 
 
 @click.command(
@@ -96,12 +88,6 @@ def update_service(
     with_registry_auth: bool = False,
 ) -> str:
     """Replace a service's spec and return its ID. The request fails if the service has changed since it was read."""
-    if rollback and is_interactive() and STACK_LABEL in (spec.get("Labels") or {}):
-        with suppress(ApiError):  # Docker has no such route, and the rollback reports any other error itself
-            path = f"/shoal/v1/cluster/services/{found['ID']}/plan"
-            plan: Plan = client.post(with_query(path, {"rollback": "previous"}), spec)
-            confirm_restored_values(plan)
-
     response = client.post(
         object_path("services", found["ID"], "update"),
         spec,

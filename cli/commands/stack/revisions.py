@@ -11,12 +11,11 @@ import yaml
 from cli.api.errors import CliError
 from cli.api.urls import stack_api_path, with_query
 from cli.commands.stack.up import wait_for_stack
+from cli.consent import require_consent, yes_option
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument, names_argument
-from cli.service.restored_values import confirm_restored_values
 from cli.session import CliSession
-from cli.show.prompt import confirm, is_interactive
 from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
 from cli.stack.arguments import stack_name_option
@@ -51,6 +50,7 @@ _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 @click.option("--dry-run", is_flag=True, help="Only show what would change")
 @show_values_option
 @click.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
+@yes_option
 @name_argument("STACK", required=False, default=None)
 @click.pass_obj
 def rollback(
@@ -60,13 +60,15 @@ def rollback(
     dry_run: bool,
     show_values: bool,
     detach: bool,
+    yes: bool,
     name: str | None,
     **given: Any,
 ) -> None:
     """Without STACK, rolls back the project in the current directory.
 
     Also restores the revision's images, secrets and configs, but never the data in volumes. Stored variables and secret files
-    that Git does not track keep their values, unless nothing else has changed. The rollback is recorded as a new revision.
+    that Git does not track keep their values, unless nothing else has changed. Without --to, the command stops rather than reset
+    stored variables. The rollback is recorded as a new revision.
     """
     name = select_stack(session, name, given)
     if not name:
@@ -74,11 +76,9 @@ def rollback(
     announce_remote_target(session, "Stack", name)
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
     stored = fetch_stored_variables(session.client, name).values
-    if not dry_run and is_interactive():
+    if to is None and not dry_run:
         planned: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), {**query, "dry-run": True}))
-        confirm_restored_values(planned)
-        if to is None:
-            _confirm_restored_variables(planned)
+        require_consent(_describe_reset_variables(planned), yes=yes)
     plan: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
     print_plan_notes(plan)
     print(*format_deploy_plan(plan if show_values else mask_plan_values(plan, stored.values())), sep="\n")
@@ -88,11 +88,19 @@ def rollback(
         warn_about_unreachable_services(session.client, name, [step["Name"] for step in steps])
 
 
-def _confirm_restored_variables(plan: Plan) -> None:
+def _describe_reset_variables(plan: Plan) -> list[str]:
     """The user may not know that the last revision rotated a password, and mean the release before it."""
-    if names := plan.get("RestoredVariables"):
-        warning = f"This restores the earlier values of {', '.join(names)}. To roll back code instead, pass --to."
-        confirm(False, escape_control_chars(warning), "Nothing was changed.")
+    names = plan.get("RestoredVariables")
+    if not names:
+        return []
+
+    stack = plan["Name"]
+    target = plan.get("RestoredRevision", "REVISION")  # a manager of 0.8.0 does not report it
+    return [
+        f"The rollback would reset the stored values of {', '.join(names)} to earlier ones, which may have been revoked. "
+        f"To do that, run `shoal rollback --to {target} {stack}`, which also replaces direct changes to services. "
+        f"To roll back code instead, choose a revision with earlier code from `shoal stack history {stack}`."
+    ]
 
 
 @click.command(

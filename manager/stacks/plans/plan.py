@@ -73,6 +73,7 @@ class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     moves: list[PlannedMove] = []
     indirect_restarts: dict[str, int] = {}
     restored_variables: list[str] | msgspec.UnsetType = msgspec.UNSET  # stored values that a rollback changes
+    restored_revision: int | msgspec.UnsetType = msgspec.UNSET  # the revision whose values they get
     restored_values: list[str] | msgspec.UnsetType = msgspec.UNSET  # other variables and secrets that it changes
     compose_import: ComposeImport | msgspec.UnsetType = msgspec.field(name="Import", default=msgspec.UNSET)
     bases: dict[str, ServiceBases] | msgspec.UnsetType = msgspec.UNSET  # by service, if the deployment asks for them

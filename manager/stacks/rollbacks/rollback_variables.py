@@ -114,7 +114,7 @@ class RollbackVariables:
             notes.append(f"Stored variables return to their values in revision {self._number}: {', '.join(names)}")
             storing = store_variables(self._view, self._stack.spec.name, stored, self._vault, self._target.author)
             changes = [*record_variables(changes, names), *storing]
-            plan = replace(plan, restored_variables=names)
+            plan = replace(plan, restored_variables=names, restored_revision=self._number)
 
         used = _collect(self._result, find_used_values)
         if kept := sorted(find_differences(_collect(self._target, find_used_values), used)):

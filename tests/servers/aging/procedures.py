@@ -146,7 +146,9 @@ def load_dump(site: Site, _: Visitor, __: int) -> None:
 
 @procedure(deploys=True)
 def undo_variable(site: Site, _: Visitor, __: int) -> None:
-    site.guide("daily").run_block("shoal rollback")
+    guide = site.guide("daily")
+    guide.run_block("--apply")
+    guide.run("shoal rollback --yes")
 
 
 @procedure()

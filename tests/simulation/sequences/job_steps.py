@@ -102,7 +102,7 @@ class JobSteps:
 
     def do_job_rollback(self) -> None:
         self.do_job_apply()
-        self._run("rollback", allowed=self._last_enabled)
+        self._run("rollback", "--yes", allowed=self._last_enabled)
 
     def do_job_update_dependency(self) -> None:
         self._ensure_deployed()

@@ -267,6 +267,8 @@ class StackUser:
         undoes_apply = bool(contents and self.checks.revisions()[-1].get("Variables"))
         replicas = self._web_replicas()
         result = self._interruptible("rollback")
+        if advice := re.search(r"would reset the stored values.*?`shoal (.*?)`", result.output):
+            result = self._interruptible(*advice[1].split())
         if not contents:
             return
         added = self.checks.revisions()[-1]

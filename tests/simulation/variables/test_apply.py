@@ -43,7 +43,7 @@ def test_applied_value_gives_the_same_revision_as_a_deploy(
     laptop.shoal("up --wait")
     assert laptop.revision() == 2
 
-    clone.shoal("rollback shop")
+    clone.shoal("rollback --yes shop")
     assert laptop.stored() == {"KEY": "1"}
     laptop.shoal("plan")
     clone.shoal("rollback shop --to 2")
@@ -93,7 +93,7 @@ def test_value_that_crashes_the_service_is_rolled_back(laptop: Checkout) -> None
     deploy(laptop, WEB)
     assert "still stored" in laptop.shoal("env set KEY=crash --apply", 1)
     assert laptop.environment() == {"KEY": "1"}
-    laptop.shoal("rollback")
+    laptop.shoal("rollback --yes")
     assert laptop.stored() == {"KEY": "1"}
 
 

@@ -40,7 +40,7 @@ def test_clone_can_lack_a_file_that_was_imported_with_only_comments(laptop: Chec
     ):
         clone.shoal(command)
     assert (clone.environment(), clone.environment("pay")) == ({"CACHE": "2g"}, {})
-    clone.shoal("rollback")
+    clone.shoal("rollback --yes")
     clone.shoal("up --wait")
 
 
@@ -56,7 +56,7 @@ def test_imported_files_stay_separate(laptop: Checkout, clone: Checkout) -> None
     output = laptop.shoal("plan")
     assert "pay.env differs from the imported file in KEY" in output
     assert "hunter" not in output
-    clone.shoal("rollback")
+    clone.shoal("rollback --yes")
     assert "differs" not in laptop.shoal("plan")
 
 

@@ -37,7 +37,7 @@ def test_apply_and_its_undo_change_only_the_variable(laptop: Checkout, setting: 
     laptop.shoal("env set KEY=4712 --apply")
     assert spec(laptop) == fixed.replace("4711", "4712")
     assert "app:fix" in laptop.shoal("plan", 2)
-    laptop.shoal("rollback")
+    laptop.shoal("rollback --yes")
     assert spec(laptop) == fixed
     laptop.shoal("rollback --to 1")
     laptop.shoal("plan")
@@ -48,7 +48,7 @@ def test_failed_apply_returns_to_the_direct_changes(laptop: Checkout) -> None:
     laptop.shoal(f"service update {HOTFIX} shop_web")
     fixed = spec(laptop)
     laptop.shoal("env set KEY=crash --apply", 1)
-    laptop.shoal("rollback")
+    laptop.shoal("rollback --yes")
     assert (spec(laptop), laptop.stored()) == (fixed, {"KEY": "4711"})
 
 

@@ -71,7 +71,7 @@ def test_commands_work_next_to_the_old_file(laptop: Checkout) -> None:
     laptop.shoal("env set ALIAS=second --apply")
     assert_alias(laptop, "second")
 
-    laptop.shoal("rollback")
+    laptop.shoal("rollback --yes")
     laptop.shoal("service update --label-add team=a shop_web")
     assert deployed_state(laptop)[1] == tasks
 

@@ -30,7 +30,7 @@ def test_rotation_and_its_rollback_reach_every_reference(laptop: Checkout) -> No
         laptop.shoal(command)
     assert laptop.environment() == {"KEY": "a$b", "URL": "db://a$b", "OWN": "2", "DSN": "db://a$b/2"}
 
-    laptop.shoal("rollback")
+    laptop.shoal("rollback --yes")
     assert laptop.environment()["DSN"] == "db://old/1"
     laptop.shoal("env set .env:KEY=new")
     laptop.shoal("up --wait")
@@ -95,7 +95,7 @@ def test_set_replaces_a_reference_until_it_is_rolled_back(laptop: Checkout, is_u
     deploy_imported(laptop)
     assert "stops following KEY" in laptop.shoal("env set URL=literal --apply")
     if is_undone:
-        laptop.shoal("rollback")
+        laptop.shoal("rollback --yes")
     laptop.shoal("env set KEY=new --apply")
     assert laptop.environment()["URL"] == expected
 
@@ -103,7 +103,7 @@ def test_set_replaces_a_reference_until_it_is_rolled_back(laptop: Checkout, is_u
 def test_variable_that_is_used_only_through_a_reference_rotates_and_rolls_back(laptop: Checkout) -> None:
     deploy_imported(laptop, setting="environment: [URL]")
     assert "do not refer" not in laptop.shoal("env set KEY=new --apply")
-    laptop.shoal("rollback")
+    laptop.shoal("rollback --yes")
     assert laptop.stored() == {"KEY": "old", "URL": "db://old"}
     laptop.shoal("env set KEY=new --apply")
     assert laptop.environment() == {"URL": "db://new"}

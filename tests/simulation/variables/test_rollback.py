@@ -79,19 +79,33 @@ def test_rollback_undoes_a_deploy_that_changed_only_a_variable(laptop: Checkout)
     release(laptop, 1)
     laptop.shoal("env set KEY=crash")
     release(laptop, 1, code=1)
-    laptop.shoal("rollback")
+    laptop.shoal("rollback --to 1")
     assert laptop.environment() == laptop.stored() == {"KEY": "good"}
 
 
-def test_terminal_confirms_before_a_rotation_is_undone(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_terminal", [False, True])
+@pytest.mark.parametrize(("way_forward", "replicas"), [("rollback --to 2 shop", 1), ("rollback --yes", 3)])
+def test_plain_rollback_stops_before_a_rotation_is_undone(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, is_terminal: bool, way_forward: str, replicas: int
+) -> None:
     laptop.shoal("env set -p shop KEY=revoked")
     release(laptop, 1)
+    release(laptop, 2)
+    laptop.shoal("service scale -d shop_web=3")
     laptop.shoal("env set KEY=rotated --apply")
     assert "changed only stored variables" in laptop.shoal("service rollback shop_web", 1)
-    monkeypatch.setattr("cli.commands.stack.revisions.is_interactive", lambda: True)
+    monkeypatch.setattr("cli.consent.is_interactive", lambda: is_terminal)
     monkeypatch.setattr("builtins.input", decline)
-    assert "restores the earlier values of KEY" in laptop.shoal("rollback", 1)
-    assert laptop.environment() == {"KEY": "rotated"}
+
+    output = laptop.shoal("rollback", 1)
+    assert "would reset the stored values of KEY" in output
+    assert "`shoal rollback --to 2 shop`" in output
+    laptop.shoal("rollback --dry-run")
+    assert (laptop.revision(), laptop.environment(), laptop.stored()) == (3, {"KEY": "rotated"}, {"KEY": "rotated"})
+
+    laptop.shoal(way_forward)
+    assert laptop.environment() == laptop.stored() == {"KEY": "revoked"}
+    assert laptop.service()["Spec"]["Mode"]["Replicated"]["Replicas"] == replicas
 
 
 @pytest.mark.parametrize("setting", USES)
@@ -157,18 +171,22 @@ def test_rollback_of_code_keeps_an_untracked_secret(
 
 
 @pytest.mark.parametrize("command", ["rollback", "rollback --to 1", "service rollback shop_web"])
-def test_terminal_confirms_before_a_local_value_is_restored(
+def test_restored_local_value_is_named_without_a_question(
     laptop: Checkout, monkeypatch: pytest.MonkeyPatch, command: str
 ) -> None:
     for number, value in enumerate(("revoked", "rotated"), 1):
         laptop.write({".env": f"KEY={value}"})
         release(laptop, number)
-    monkeypatch.setattr("cli.commands.stack.revisions.is_interactive", lambda: True)
-    monkeypatch.setattr("cli.commands.service.update.is_interactive", lambda: True)
+    monkeypatch.setattr("cli.consent.is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", decline)
-    assert "restores the earlier values of KEY" in laptop.shoal(command, 1)
-    assert laptop.container()["Image"] == "app:2"
+    assert "restores the earlier values of KEY" in laptop.shoal(command)
+    assert laptop.container()["Image"] == "app:1"
 
+
+def test_rollback_keeps_a_local_value_that_was_imported_later(laptop: Checkout) -> None:
+    for number, value in enumerate(("revoked", "rotated"), 1):
+        laptop.write({".env": f"KEY={value}"})
+        release(laptop, number)
     laptop.shoal("env import .env")
     laptop.shoal("rollback")
     assert (laptop.container()["Image"], laptop.environment()) == ("app:1", {"KEY": "rotated"})

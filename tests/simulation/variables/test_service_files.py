@@ -100,7 +100,7 @@ def test_stored_value_reaches_only_the_secret_that_uses_it(laptop: Checkout) -> 
 
     laptop.shoal("env set KEY=undone --apply")
     assert mounted(laptop) == OWN | {"web": "undone"}
-    laptop.shoal("rollback")
+    laptop.shoal("rollback --yes")
     assert (mounted(laptop), laptop.stored()) == (OWN, {"KEY": "app-data"})
 
     laptop.shoal("env set KEY=rotated --apply")
