@@ -1,35 +1,30 @@
-"""Runs a command that may abandon data. A user on a terminal confirms it first, and a script gets warnings."""
+"""Stops a command that would abandon the only copy of some data, and prints the daemon's other warnings about data."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
-
-import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
+from cli.consent import require_consent
 from cli.escape import escape_control_chars
-from cli.show.prompt import confirm, is_interactive
 
 if TYPE_CHECKING:
     from common.responses.nodes import DataLossWarningsJson, InitResultJson
 
-yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation if data would be lost")
+
+def require_consent_to_losses(client: DaemonClient, plan_paths: Iterable[str], *, yes: bool) -> list[str]:
+    """Return the losses that the user has accepted, of those that each path reports. Raises Stopped or SilentExit."""
+    losses = [loss for path in plan_paths for loss in _fetch_losses(client, path)]
+    require_consent(losses, yes=yes)
+    return losses
 
 
-def run_with_data_loss_check(client: DaemonClient, plan_path: str, action: Callable[[], Any], *, yes: bool) -> None:
-    """Run `action`, whose response lists warnings, as does a GET of `plan_path`. Raises SilentExit if the user declines."""
-    confirmed = _plan_warnings(client, plan_path) if is_interactive() and not yes else []
-    if confirmed:
-        confirm(
-            False,
-            "This abandons data:" + "".join(f"\n  - {escape_control_chars(text)}" for text in confirmed),
-            "Nothing was changed.",
-        )
-    warnings = (action() or {}).get("Warnings") or ()
-    print_data_loss_warnings(warning for warning in warnings if warning not in confirmed)
+def print_other_warnings(response: Mapping[str, Any] | None, accepted: Sequence[str]) -> None:
+    warnings = (response or {}).get("Warnings") or ()
+    print_data_loss_warnings(warning for warning in warnings if escape_control_chars(warning) not in accepted)
 
 
 def force_new_cluster(client: DaemonClient, request: Mapping[str, Any]) -> InitResultJson:
@@ -45,9 +40,9 @@ def print_data_loss_warnings(warnings: Iterable[str]) -> None:
         print(f"WARNING: {escape_control_chars(warning)}", file=sys.stderr)
 
 
-def _plan_warnings(client: DaemonClient, path: str) -> list[str]:
+def _fetch_losses(client: DaemonClient, path: str) -> list[str]:
     try:
         plan: DataLossWarningsJson = client.get(path)
-        return plan["Warnings"]
-    except ApiError:  # Docker Engine lacks the endpoint, and the action reports any other error
+    except ApiError:  # Docker Engine lacks the endpoint, and the command reports any other error
         return []
+    return [escape_control_chars(warning) for warning in plan["Warnings"] if warning not in plan.get("Notes", ())]

@@ -68,7 +68,7 @@ class ErrorCode(StrEnum):
     WHOLE_CONTEXT_NEEDED = "whole_context_needed"  # fails a build with `partial=1`, which the client then repeats
 
 
-SKIPPED_FOR_SPACE = "skipped, because it may not fit"  # a test restore's result, which the client offers to override
+SKIPPED_FOR_SPACE = "skipped, because it may not fit"  # a test restore's result, which a client of 0.8.0 recognizes
 
 # Docker's messages, which do not change. The first match applies.
 _DOCKER_ERROR_PATTERNS = {

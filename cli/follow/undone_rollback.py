@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def describe_undone_rollback(stack: StackDetailJson, settings: Mapping[str, Any], *, has_credentials: bool) -> str:
-    """Return a warning, or "". `settings` is the JSON form of the new GitOpsSource."""
+    """Return the harm, or "". `settings` is the JSON form of the new GitOpsSource."""
     commit = _find_rolled_back_commit(stack)
     if not commit or not _redeploys_same_source(stack.get("Follow", {}), settings, has_credentials):
         return ""

@@ -335,7 +335,7 @@ daemon_log() {
 
 leave() {
     rm -rf "$BASE/backups" # they contain the cluster's keys
-    local_shoal swarm leave --force
+    local_shoal swarm leave --force --yes # `cluster remove` has checked the data
 }
 
 # Removes Shoal with the staged release $1. $2 may be --delete-data. Only the daemon knows each container's stop signal.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from common.model.base import Spec
 
 NODE_DATA_PATH = "/shoal/v1/cluster/node-data"  # on a manager, followed by /{id}
@@ -14,7 +16,10 @@ NO_MANAGER_WARNING = (
 
 
 class DataLossWarnings(Spec, frozen=True, kw_only=True, omit_defaults=False):
+    """`notes` repeats those of the `warnings` that name no loss, or an uncertain one. A client stops for the others."""
+
     warnings: list[str] = []
+    notes: list[str] | msgspec.UnsetType = msgspec.UNSET  # Docker's endpoints omit it
 
 
 class InitResult(Spec, frozen=True, kw_only=True, omit_defaults=False):

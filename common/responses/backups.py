@@ -56,6 +56,7 @@ class RestorePlanJson(BackupSnapshotJson):
     """Describes the response of POST /volumes/restore/plan."""
 
     Warnings: NotRequired[list[str]]
+    MissedBackup: NotRequired[str]
     MayNotFit: NotRequired[bool | None]
     SpaceError: NotRequired[str]
 

@@ -19,6 +19,7 @@ class BuildJson(TypedDict):
     FinishedAt: Timestamp | None
     RetryAt: Timestamp | None
     LogSize: int
+    IsBlocked: NotRequired[bool]  # a check has stopped the commit, which `stack sync --yes` lets through
 
 
 class BuildLogJson(BuildJson):

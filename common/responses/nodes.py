@@ -1,6 +1,6 @@
 """Declares the responses about a node, its files and the data that it holds."""
 
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 
 class AddressJson(TypedDict):
@@ -22,12 +22,14 @@ class DataLossWarningsJson(TypedDict):
     """Describes the response of GET /node-data."""
 
     Warnings: list[str]
+    Notes: NotRequired[list[str]]
 
 
-class InitResultJson(DataLossWarningsJson):
+class InitResultJson(TypedDict):
     """Describes the response of POST /swarm/init?warnings=1."""
 
     NodeID: str
+    Warnings: list[str]
 
 
 class ImageWaitJson(TypedDict):

@@ -197,11 +197,11 @@ class LabDatabaseCluster:
 
     def remove_node(self, node: str) -> bool:
         self.crash(node)
-        return self._run("node", "rm", "--force", self._node_ids[node])
+        return self._run("node", "rm", "--force", "--yes", self._node_ids[node])
 
     def remove_former_nodes(self) -> bool:
         workers = {id for id, member in self._members().items() if member["Spec"]["Role"] == "worker"}
-        return all(self._run("node", "rm", "--force", id) for id in workers - {*self._node_ids.values()})
+        return all(self._run("node", "rm", "--force", "--yes", id) for id in workers - {*self._node_ids.values()})
 
     def run_container(self, node: str) -> bool:
         arguments = "run", "--rm", "-v", f"{VOLUME}:/data", "busybox", "true"

@@ -344,7 +344,8 @@ class SwarmLifecycle:
             async with asyncio.timeout(LEAVE_WARNINGS_TIMEOUT):
                 response = await self._manager.call_any("GET", LEAVE_WARNINGS_PATH, None, wait=False)
         except (Unavailable, TimeoutError):
-            return DataLossWarnings(warnings=[] if self._membership.is_standalone else [NO_MANAGER_WARNING])
+            warnings = [] if self._membership.is_standalone else [NO_MANAGER_WARNING]
+            return DataLossWarnings(warnings=warnings, notes=warnings)
         except ShoalError:  # the node was already removed
             return DataLossWarnings()
         return msgspec.json.decode(response, type=DataLossWarnings)

@@ -12,6 +12,7 @@ from cli.api.errors import CliError, SilentExit
 from cli.api.node_info import is_development_node
 from cli.api.ssh import SshDestination, parse_ssh_destination
 from cli.commands.swarm.encryption import encryption_option
+from cli.consent import require_consent
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
@@ -24,7 +25,7 @@ from cli.provision.checks import PYTHON_ARCHIVE, needs_python_archive
 from cli.provision.context_switch import describe_kept_context, should_switch_context
 from cli.provision.development import refuse_development_hosts, with_development_choice
 from cli.provision.facts import parse_daemon_info
-from cli.provision.findings import NOTHING_CHANGED, WARNING, raise_errors
+from cli.provision.findings import WARNING, raise_errors
 from cli.provision.firewall import describe_firewall_plans
 from cli.provision.firewall_phase import configure_firewalls
 from cli.provision.formation import ClusterFormation
@@ -40,7 +41,6 @@ from cli.provision.store import DEFAULT_PREFIX, parse_store_flags
 from cli.provision.survey import HostInspection, JoinRequest, Survey, inspect_hosts, survey_hosts
 from cli.provision.volume_pool import describe_volume_pools, find_missing_pools
 from cli.session import CliSession
-from cli.show.prompt import is_interactive
 from common.development import DEVELOPMENT_NOTE, describe_cluster_refusal
 from common.errors import InvalidArgument
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
@@ -281,8 +281,9 @@ def _prepare(request: JoinRequest, inspection: HostInspection, *, dry_run: bool,
     _show_plan(survey)
     if dry_run:
         raise SilentExit(0)
-    _require_consent_to_archive(survey, yes=yes)
-    if survey.firewalls or survey.address_change or any(plan.steps or plan.former_node for plan in survey.plans):
+    if not yes and any(needs_python_archive(plan.facts) for plan in survey.plans):
+        require_consent([f"The changes above make hosts trust the packages of {PYTHON_ARCHIVE}."], yes=yes)
+    elif survey.firewalls or survey.address_change or any(plan.steps or plan.former_node for plan in survey.plans):
         confirm_plan(yes=yes)
     if without_python := {plan.facts.name: plan.facts for plan in survey.plans if not plan.facts.probe_python}:
         with HostProgress(without_python) as progress:
@@ -300,12 +301,6 @@ def _prepare(request: JoinRequest, inspection: HostInspection, *, dry_run: bool,
         if checked.address_change and checked.address_change != survey.address_change:
             confirm_plan(yes=yes)
     return checked
-
-
-def _require_consent_to_archive(survey: Survey, *, yes: bool) -> None:
-    """Raise CliError if a script, which skips the confirmation, would make a host trust a third party."""
-    if not yes and not is_interactive() and any(needs_python_archive(plan.facts) for plan in survey.plans):
-        raise CliError(f"adding {PYTHON_ARCHIVE} needs confirmation: pass --yes. {NOTHING_CHANGED}")
 
 
 def _show_plan(survey: Survey) -> None:

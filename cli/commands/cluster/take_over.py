@@ -14,6 +14,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.commands.cluster.hosts import parse_hosts, plan_options
 from cli.commands.swarm.encryption import encryption_option
+from cli.consent import require_consent
 from cli.context_pin import PinnedContext, load_pinned_context
 from cli.data_loss import force_new_cluster, print_data_loss_warnings
 from cli.endpoint import context_address_parser
@@ -39,7 +40,7 @@ from cli.provision.takeover import (
     describe_anonymous_volumes,
     list_surviving_volumes,
 )
-from cli.show.prompt import confirm, is_interactive
+from cli.show.prompt import confirm
 
 _NEW_CLUSTER_NOTICE = """This server has no copy of the cluster's state, so it stops its tasks and starts a new cluster.
 You will have to deploy your projects again, and to recreate secrets, stored variables, users and backup targets.
@@ -96,7 +97,7 @@ def take_over(name: str, encryption: str | None, dry_run: bool, yes: bool, survi
         return
     confirm(yes, "The other server must stay off.", f"{NOTHING_CHANGED} In a script, pass --yes.")
     if not has_state:
-        save_values_or_ask(host, yes=yes)
+        save_task_values(host, yes=yes)
 
     takeover = _Takeover(host, facts, volumes, name, is_encrypted=encryption != "off")
     try:
@@ -118,8 +119,8 @@ def _warn_about_anonymous_volumes(host: RemoteHost) -> None:
         )
 
 
-def save_values_or_ask(host: RemoteHost, *, yes: bool) -> None:
-    """Save the secrets and the environment of the host's tasks. Raises SilentExit if that fails and the user declines to continue."""
+def save_task_values(host: RemoteHost, *, yes: bool) -> None:
+    """Save the secrets and the environment of the host's tasks. If that fails, the takeover needs consent."""
     try:
         values = fetch_task_values(host)
         if values.lines:
@@ -130,10 +131,7 @@ def save_values_or_ask(host: RemoteHost, *, yes: bool) -> None:
         problem = (
             f"The takeover deletes the secrets and environment of this server's tasks, and saving them failed: {cause}"
         )
-        if yes or not is_interactive():
-            echo(f"WARNING: {problem}", err=True)
-        else:
-            confirm(False, problem, NOTHING_CHANGED)
+        require_consent([problem], yes=yes)
         return
 
     if values.lost_secrets:

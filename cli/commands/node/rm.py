@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import click
 
 from cli.api.urls import object_path
-from cli.data_loss import run_with_data_loss_check, yes_option
+from cli.consent import yes_option
+from cli.data_loss import print_other_warnings, require_consent_to_losses
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import names_argument
 from cli.session import CliSession
@@ -23,11 +22,13 @@ from cli.stack.confirm.announce import announce_remote_target
 @names_argument("NODE")
 @click.pass_obj
 def rm(session: CliSession, force: bool, yes: bool, names: tuple[str, ...]) -> None:
-    """Names the volumes whose data only the node has. On a terminal, asks for confirmation if there are any."""
+    """Stops if a node has the only copy of some data, unless you pass --yes."""
+    announce_remote_target(session, "Node", *names)
+    plan_paths = ["/shoal/v1/cluster" + object_path("node-data", name) for name in names]
+    accepted = require_consent_to_losses(session.client, plan_paths, yes=yes)
 
     def remove_node(name: str) -> None:
-        remove = partial(session.client.delete, object_path("nodes", name), force=force)
-        run_with_data_loss_check(session.client, "/shoal/v1/cluster" + object_path("node-data", name), remove, yes=yes)
+        response = session.client.delete(object_path("nodes", name), force=force)
+        print_other_warnings(response, accepted)
 
-    announce_remote_target(session, "Node", *names)
     for_each_name(names, remove_node)

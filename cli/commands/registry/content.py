@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import CliError, ConnectError
+from cli.consent import require_consent, yes_option
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_trunc_option, quiet_option
@@ -14,7 +15,6 @@ from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name
-from cli.show.prompt import ask_yes_or_no, is_interactive
 from cli.show.units import format_timestamp_age, short_id
 from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
@@ -86,46 +86,50 @@ def tags(session: CliSession, repository: str, form: str, no_trunc: bool, quiet:
     usage="REPOSITORY:TAG|REPOSITORY@DIGEST [...]",
     examples=["shoal registry rm team/app:1.0", "shoal registry rm team/app@sha256:…", "shoal registry gc"],
 )
+@yes_option
 @names_argument("REFERENCE")
 @click.pass_obj
-def rm(session: CliSession, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, yes: bool, names: tuple[str, ...]) -> None:
     """Removes a tag, or a manifest and all of its tags. Unreferenced blobs are removed later, or when you run `shoal registry gc`.
 
-    If a service needs the image, the command asks first on a terminal, and otherwise prints a warning.
+    Stops if a service uses the image, unless you pass --yes.
     """
     announce_remote_target(session, "Image", *names)
+    require_consent([harm for name in names for harm in _check_consumers(session, name)], yes=yes)
     for_each_name(names, lambda text: _remove_reference(session, text))
 
 
 def _remove_reference(session: CliSession, text: str) -> None:
     repository, reference = split_registry_reference(text)
-    _confirm_if_needed(text, _list_consumers(session, repository, reference))
     session.client.delete(f"{_REGISTRY_PATH}/manifests", repository=repository, reference=reference)
 
 
-def _list_consumers(session: CliSession, repository: str, reference: str) -> list[ReferenceJson]:
-    separator = "@" if ":" in reference else ":"
-    name = f"localhost:5000/{repository}{separator}{reference}"
+def _list_consumers(session: CliSession, image: str) -> list[ReferenceJson]:
     try:
+        repository, reference = split_registry_reference(image)
+        separator = "@" if ":" in reference else ":"
+        name = f"localhost:5000/{repository}{separator}{reference}"
         consumers: list[ReferenceJson] = session.client.get(_REFERENCES_PATH, kind="image", name=name, registry=True)
-    except ApiError:
+    except ConnectError:
+        raise
+    except CliError:
         return []  # the removal reports its own error, if it has the same cause
     return consumers
 
 
-def _confirm_if_needed(image: str, consumers: list[ReferenceJson]) -> None:
-    """Warn about everything that needs the image. On a terminal, ask if a service uses it. Raises CliError if the user declines."""
+def _check_consumers(session: CliSession, image: str) -> list[str]:
+    """Return the harm if a service uses the image. One that only a rollback needs gets a warning."""
+    consumers = _list_consumers(session, image)
     users = [f"{each['Kind']} {each['Name']}" for each in consumers if each["Reason"] != "rollback"]
     rollbacks = [f"{each['Kind']} {each['Name']}" for each in consumers if each["Reason"] == "rollback"]
     if rollbacks:
         echo(f"WARNING: {image} is needed to roll back {', '.join(rollbacks)}", err=True)
     if not users:
-        return
-
-    harm = "without it, tasks cannot start on a node that has not pulled it"
-    echo(f"WARNING: {image} is used by {', '.join(users)}: {harm}", err=True)
-    if is_interactive() and not ask_yes_or_no("Remove it anyway?"):
-        raise CliError(f"{image} was not removed")
+        return []
+    return [
+        f"{image} is used by {', '.join(users)}: without it, tasks cannot start on a node that has not pulled it. "
+        "To avoid that, deploy another image first."
+    ]
 
 
 def split_registry_reference(text: str) -> tuple[str, str]:

@@ -14,14 +14,15 @@ from cli.api.urls import stack_api_path
 from cli.build.git_login import hide_git_login
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import stack_name
+from cli.consent import require_consent, yes_option
 from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_key_for_image
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.types import DURATION
 from cli.flags.usage import warn_ignored
+from cli.follow.sync import fetch_builds, request_poll, wait_for_build
 from cli.follow.undone_rollback import describe_undone_rollback
 from cli.session import CliSession
-from cli.show.prompt import confirm, is_interactive
 from cli.stack.confirm.announce import announce_remote_target
 from common.follow_settings import merge_follow_settings
 from common.fs.gitsource import normalize_git_url
@@ -76,6 +77,7 @@ if TYPE_CHECKING:
 )
 @click.option("--timeout", type=DURATION, help="Time limit for fetching and building a commit (default 30m)")
 @click.option("--user", metavar="NAME", help="Build and deploy with the restrictions of this deploy user")
+@yes_option
 @click.argument("repository", required=False, default="", metavar="REPOSITORY")
 @click.pass_obj
 def follow(
@@ -89,6 +91,7 @@ def follow(
     stop: str | None,
     timeout: int | None,
     user: str | None,
+    yes: bool,
     repository: str,
 ) -> None:
     """The leader builds and deploys the latest commit immediately, and then each new commit that it finds.
@@ -125,30 +128,50 @@ def follow(
     if not project:
         name = _find_stack_name(session.client, name, request)
     announce_remote_target(session, "Stack", name)
-    _confirm_and_follow(session.client, name, request, headers)
+    found = _confirm_and_follow(session.client, name, request, headers, yes=yes)
     _print_commit_role(session.client, name)
+    if found.get("NewOverrideFile"):
+        _report_blocked_commit(session.client, name, yes=yes)
 
 
-def _confirm_and_follow(client: DaemonClient, stack: str, changes: Mapping[str, Any], headers: dict[str, str]) -> None:
-    """Apply the `changes` to the stack's settings. Raises SilentExit if the user declines."""
+def _confirm_and_follow(
+    client: DaemonClient, stack: str, changes: Mapping[str, Any], headers: dict[str, str], *, yes: bool
+) -> FollowedFilesJson:
+    """Apply the `changes` to the stack's settings, and return the files of its next commit. Raises Stopped or SilentExit."""
     deployed = _fetch_stack(client, stack)
     previous = dict(deployed.get("Follow", {})) if deployed else {}
     with reporting_compose_errors():
         request = merge_follow_settings(previous, changes)
         settings = request | {"URL": normalize_git_url(request["URL"])} if previous else request
 
-    found = _find_files(client, stack, request)
-    warnings = [_describe_override_file(stack, found)]
-    if deployed and previous:
-        warnings.append(describe_undone_rollback(deployed, settings, has_credentials=bool(headers)))
-    _confirm_warnings([*filter(None, warnings)])
+    if deployed and previous and (harm := describe_undone_rollback(deployed, settings, has_credentials=bool(headers))):
+        require_consent([harm], yes=yes)
 
+    found = _find_files(client, stack, request)
     client.post(stack_api_path(stack, "follow"), request, headers)
     print(f"Stack {stack} now follows the repository. Run `shoal stack sync {stack}` to watch its deployment.")
     if previous:
         _print_source_changes(stack, previous, settings)
     if files := found.get("Files"):
         echo(f"Compose files: {', '.join(files)}")
+    return found
+
+
+def _report_blocked_commit(client: DaemonClient, stack: str, *, yes: bool) -> None:
+    """Wait for a commit that adds an override file, because the leader may block it. Raises CliError if it stays blocked."""
+    with suppress(CliError):  # the stack already follows, and `stack sync` reports other failures
+        if build := request_poll(client, stack, force=False):
+            wait_for_build(client, stack, build["Number"])
+
+    builds = fetch_builds(client, stack)["Builds"]
+    if not builds or not builds[-1].get("IsBlocked"):
+        return
+    if not yes:
+        raise CliError(
+            f"stack {stack} follows the repository, but its latest commit is blocked for the reason above, and was not "
+            "deployed. To deploy it anyway, run the command again with --yes."
+        )
+    request_poll(client, stack, force=False, yes=True)
 
 
 def _print_commit_role(client: DaemonClient, stack: str) -> None:
@@ -177,26 +200,6 @@ def _find_files(client: DaemonClient, stack: str, request: Mapping[str, Any]) ->
             echo(f"WARNING: cannot list the compose files: {error.message}", err=True)
         return {}
     return found
-
-
-def _describe_override_file(stack: str, found: FollowedFilesJson) -> str:
-    override = found.get("NewOverrideFile")
-    files = found.get("Files")
-    if not (override and files):
-        return ""
-    return (
-        f"Stack {stack} will also use {override}, which often holds development settings. "
-        f"To deploy without it, pass the path of {files[0]} as --path."
-    )
-
-
-def _confirm_warnings(warnings: Sequence[str]) -> None:
-    """Ask one question on a terminal, and only warn a script. Raises SilentExit if the user declines."""
-    if warnings and is_interactive():
-        confirm(False, "\n".join(warnings), "Nothing was changed.")
-        return
-    for warning in warnings:
-        echo(f"WARNING: {warning}", err=True)
 
 
 def _find_stack_name(client: DaemonClient, default: str, request: Mapping[str, Any]) -> str:

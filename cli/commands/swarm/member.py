@@ -14,7 +14,8 @@ from cli.commands.swarm.current import manager_address, show_unlock_key, update_
 from cli.commands.swarm.encryption import encryption_option, switch_encryption
 from cli.commands.web import WEB_PATH as WEB
 from cli.commands.web import route_labels_option, route_labels_setting
-from cli.data_loss import force_new_cluster, print_data_loss_warnings, run_with_data_loss_check, yes_option
+from cli.consent import yes_option
+from cli.data_loss import force_new_cluster, print_data_loss_warnings, print_other_warnings, require_consent_to_losses
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import (
@@ -210,13 +211,12 @@ def join(session: CliSession, /, remote: str, **_: object) -> None:
 @yes_option
 @click.pass_obj
 def leave(session: CliSession, force: bool, yes: bool) -> None:
-    """Names the volumes whose data only this node has. On a terminal, asks for confirmation if there are any."""
+    """Stops if this node has the only copy of some data, unless you pass --yes."""
     with changing_cluster(session):
         announce_remote_target(session, "Node")
-        client = session.client
-        run_with_data_loss_check(
-            client, "/shoal/v1/node-data", lambda: client.post("/swarm/leave", force=force), yes=yes
-        )
+        accepted = require_consent_to_losses(session.client, ["/shoal/v1/node-data"], yes=yes)
+        response = session.client.post("/swarm/leave", force=force)
+        print_other_warnings(response, accepted)
     print("Node left the swarm.")
 
 

@@ -13,7 +13,8 @@ import click
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.commands.volume.in_place import cancel_restore, follow_restore, restore_in_place
-from cli.commands.volume.restore_warnings import confirm_restore, use_reserve_option
+from cli.commands.volume.restore_warnings import require_consent_to_restore, use_reserve_option
+from cli.consent import yes_option
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_progress_option, quiet_option
@@ -23,11 +24,9 @@ from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.progress import print_progress_messages
-from cli.show.prompt import confirm, is_interactive
 from cli.show.tasks import IdToNameResolver
 from cli.show.units import format_timestamp_age
 from cli.stack.confirm.announce import announce_remote_target
-from common.reasons import SKIPPED_FOR_SPACE
 from common.specs.inner_volumes import describe_missed_paths
 
 if TYPE_CHECKING:
@@ -76,13 +75,13 @@ def _post_with_progress(
     request: dict[str, Any],
     *,
     quiet: bool = False,
-    hide_warnings: bool = False,
+    accepted: Sequence[str] = (),
 ) -> None:
-    """Send a request and print its progress."""
+    """Send a request and print its progress, without the warnings that the user has `accepted`."""
 
     def filter_warning(message: dict[str, Any]) -> dict[str, Any]:
-        if hide_warnings:
-            message.pop("warning", None)
+        if message.get("warning") in accepted:
+            del message["warning"]
         return message
 
     with session.client.stream(
@@ -245,6 +244,7 @@ def resolve_backup_node_id(session: CliSession, name: str) -> str:
 @use_reserve_option
 @key_file_option
 @no_progress_option
+@yes_option
 @name_argument("VOLUME", "volume")
 @click.pass_obj
 def restore(
@@ -263,6 +263,7 @@ def restore(
     use_reserve: bool,
     key_file: str,
     quiet: bool,
+    yes: bool,
 ) -> None:
     """Never overwrites data. With --in-place or --rename-existing, the current data is kept as VOLUME.before-N.
 
@@ -296,11 +297,11 @@ def restore(
     if use_reserve:
         request["UseReserve"] = True
 
-    is_confirmed = confirm_restore(session.client, request)
+    accepted = [] if yes else require_consent_to_restore(session.client, request, in_place=in_place)
     if in_place:
-        restore_in_place(session.client, request, quiet=quiet, is_confirmed=is_confirmed)
+        restore_in_place(session.client, request, quiet=quiet, accepted=accepted)
     else:
-        _post_with_progress(session, "restore", request, quiet=quiet, hide_warnings=is_confirmed)
+        _post_with_progress(session, "restore", request, quiet=quiet, accepted=accepted)
 
 
 @click.command(
@@ -340,23 +341,6 @@ def check(
     source = {"Target": target, "On": on, **read_backup_key_file(key_file)}
     volume = resolve_backed_up_volume(session, source, volume)
     request = {**source, "Data": read_data}
-    if not restore:
-        _post_with_progress(session, "check", request)
-        return
-
-    _test_restores(session, {**request, "Restore": True, "Volume": volume, "UseReserve": use_reserve})
-
-
-def _test_restores(session: CliSession, request: dict[str, Any]) -> None:
-    """On a terminal, skip the backups that may not fit, and ask before trying them too."""
-    if not is_interactive():
-        _post_with_progress(session, "check", request)
-        return
-
-    try:
-        _post_with_progress(session, "check", {**request, "RequireFit": True})
-    except ApiError as error:
-        if SKIPPED_FOR_SPACE not in error.reason:
-            raise
-        confirm(False, f"{error.reason}\nThe test can run again without skipping any backup.", "The test has failed.")
-        _post_with_progress(session, "check", request)
+    if restore:
+        request |= {"Restore": True, "Volume": volume, "UseReserve": use_reserve}
+    _post_with_progress(session, "check", request)

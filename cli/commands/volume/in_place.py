@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
@@ -18,12 +19,14 @@ if TYPE_CHECKING:
 RESTORE_IN_PLACE_PATH = "/shoal/v1/volumes/restore/in-place"
 
 
-def restore_in_place(client: DaemonClient, request: dict[str, Any], *, quiet: bool, is_confirmed: bool = False) -> None:
+def restore_in_place(
+    client: DaemonClient, request: dict[str, Any], *, quiet: bool, accepted: Sequence[str] = ()
+) -> None:
     volume = request["Volume"]
     begun: RestoreStartedJson = client.post(RESTORE_IN_PLACE_PATH, request)
 
-    if not is_confirmed:
-        for warning in begun["Warnings"]:
+    for warning in begun["Warnings"]:
+        if warning not in accepted:
             print_warning(warning)
     if not quiet:
         echo(f"Restoring volume {volume} from the backup taken at {begun['Time'][:19].replace('T', ' ')} UTC")

@@ -1,4 +1,4 @@
-"""Shows what the daemon knows against a restore: it asks on a terminal, and warns in a script."""
+"""Stops a restore that would do harm, and prints the daemon's other warnings."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
+from cli.consent import require_consent
 from cli.escape import echo, escape_control_chars
-from cli.show.prompt import confirm, is_interactive
 
 if TYPE_CHECKING:
     from common.responses.backups import RestorePlanJson
@@ -25,16 +25,28 @@ def print_warning(warning: str) -> None:
         echo(f"WARNING: {warning}", err=True)
 
 
-def confirm_restore(client: DaemonClient, request: dict[str, Any]) -> bool:
-    """On a terminal, ask whether to restore despite the daemon's warnings. Return whether the user has seen any."""
-    if not is_interactive():
-        return False
+def require_consent_to_restore(client: DaemonClient, request: dict[str, Any], *, in_place: bool) -> list[str]:
+    """Return the daemon's warnings that the user has accepted on a terminal. Raises Stopped or SilentExit.
+
+    A lack of space matters only in place, where services stop first. Any other restore just fails at the disk's reserve.
+    """
     try:
         plan: RestorePlanJson = client.post(RESTORE_PLAN_PATH, request)
     except ApiError:  # the restore reports the error in its own terms
-        return False
+        return []
+    if plan.get("SpaceError"):  # likewise
+        return []
 
-    warnings = plan.get("Warnings", [])
-    if warnings:
-        confirm(False, "\n".join(map(escape_control_chars, warnings)), "Nothing was changed.")
-    return bool(warnings)
+    warnings = []
+    harms = []
+    if missed := plan.get("MissedBackup"):
+        warnings.append(missed)
+        harms.append(f"This would restore an older backup: {missed}.")
+    if in_place and plan.get("MayNotFit"):
+        shortage = plan.get("Warnings", [])[-1]
+        warnings.append(shortage)
+        advice = "Free some space first" if request.get("UseReserve") else "Free some space, or pass --use-reserve"
+        harms.append(f"This would stop the volume's services, although {shortage}. {advice}.")
+
+    require_consent([*map(escape_control_chars, harms)], yes=False)
+    return warnings

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from aiohttp import web
 
 from common.api import http
+from common.errors import NoSpace, Unavailable
 from common.model import Node, Service, Task, VolumePlacement
 from common.protocol.node_data import (
     LEAVE_WARNINGS_PATH,
@@ -27,10 +28,13 @@ from manager.state.lookup import node_name, require_object
 from manager.state.removal.node_data import (
     describe_data_lost_with_cluster,
     describe_data_lost_with_node,
+    describe_recreated_volumes,
     find_unique_content,
 )
 from manager.state.tasks.slots import should_task_run
 from manager.store.base import StoreView
+
+_QUORUM_TIMEOUT = 1.0  # seconds; the leaving node waits only briefly for the response
 
 
 class NodeRemovalWarningsApi(Endpoints):
@@ -44,9 +48,8 @@ class NodeRemovalWarningsApi(Endpoints):
         drained = [require_object(view, Node, id) for id in request.query.getall("drain", [])]
         plan = DrainPlan(view, drained)
         images = http.query_bool(request, "images", default=True)
-        warnings = describe_data_lost_with_node(
-            plan.view, node, images=images, removed_with=[each.id for each in drained]
-        )
+        removed_with = [each.id for each in drained]
+        warnings = describe_data_lost_with_node(plan.view, node, images=images, removed_with=removed_with)
         warnings += dict.fromkeys(_describe_stranded_services(plan.view, node))
 
         unique_blobs = sum(1 for _ in find_unique_content(view, node))
@@ -54,6 +57,7 @@ class NodeRemovalWarningsApi(Endpoints):
         syncing = [target.spec.name for target in targets if can_copy_backups(view, target, node)]
         report = NodeDataReport(
             warnings=warnings,
+            notes=describe_recreated_volumes(plan.view, node, removed_with),
             unique_blobs=unique_blobs,
             syncing_targets=syncing,
             moving_volumes=plan.moved_volumes,
@@ -104,7 +108,20 @@ class LeaveWarningsApi(Endpoints):
         view, peer = self._context.view, request.get(PEER_KEY)
         node = require_object(view, Node, peer.node_id if peer else self._context.node_id)
         is_last_manager = all(other.spec.role != "manager" for other in view.all(Node) if other.id != node.id)
-        warnings = (
-            describe_data_lost_with_cluster(view) if is_last_manager else describe_data_lost_with_node(view, node)
-        )
-        return http.json_response(DataLossWarnings(warnings=warnings))
+        if is_last_manager:
+            return http.json_response(DataLossWarnings(warnings=describe_data_lost_with_cluster(view)))
+
+        warnings = describe_data_lost_with_node(view, node)
+        notes = describe_recreated_volumes(view, node)
+        if warnings and not await self._has_quorum():
+            notes = warnings  # the other managers may have continued without this one, and moved the data
+        return http.json_response(DataLossWarnings(warnings=warnings, notes=notes))
+
+    async def _has_quorum(self) -> bool:
+        try:
+            await self._context.store.check_available(_QUORUM_TIMEOUT)
+        except NoSpace:
+            return True
+        except Unavailable:
+            return False
+        return True

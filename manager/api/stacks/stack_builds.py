@@ -174,4 +174,5 @@ def _build_json(stack: Stack, build: StackBuild) -> BuildJson:
         "FinishedAt": optional_timestamp_json(build.finished_at),
         "RetryAt": optional_timestamp_json(build.retry_at),
         "LogSize": build.log_size,
+        "IsBlocked": build == stack.latest_build and bool(find_blocked_commit(stack)),
     }

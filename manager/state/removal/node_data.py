@@ -63,6 +63,13 @@ def describe_data_lost_with_node(
     ]
 
 
+def describe_recreated_volumes(view: StoreView, node: Node, removed_with: Collection[str] = ()) -> list[str]:
+    """Return those warnings of `describe_data_lost_with_node` that name no loss."""
+    leaving = {node.id, *removed_with}
+    recreated = (placement for placement in primary_volumes(view, node) if _is_recreated(view, placement, leaving))
+    return [_describe_primary(view, placement, node, leaving) for placement in recreated]
+
+
 def describe_data_lost_with_managers(view: StoreView, lost: Sequence[Node]) -> list[str]:
     """Return warnings for the managers that a forced quorum removes. The state still shows them as they were before the outage."""
     ids = [node.id for node in lost]

@@ -196,7 +196,7 @@ class ServerEvents:
         self._abandon_disk(host)
         self._checker.check_outage_is_reported(host)
         self._demote(host)
-        self._remove(host, "--force")
+        self._remove(host, "--force", "--yes")
         self._add_successor(host, as_manager=was_manager)
 
     def _add_successor(self, host: Host, *, as_manager: bool) -> None:

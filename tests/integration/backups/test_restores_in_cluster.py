@@ -63,8 +63,13 @@ def test_service_resumes_with_its_data_if_the_backup_does_not_fit(shop: ClusterL
     run_in_db(shop, worker, "echo current >/data/rows")
     worker.fill(leave=43 << 20)
 
-    with pytest.raises(LabError, match=f"(?s)may not fit.*not enough disk space .* of node {worker.name}"):
+    running = service_containers(worker, "shop_db")
+    with pytest.raises(LabError, match=r"(?s)may not fit.*Nothing was changed"):
         manager.shoal(*RESTORE, "--in-place")
+    assert service_containers(worker, "shop_db") == running
+
+    with pytest.raises(LabError, match=f"(?s)may not fit.*not enough disk space .* of node {worker.name}"):
+        manager.shoal(*RESTORE, "--in-place", "--yes")
     assert run_in_db(shop, worker, "cat /data/rows") == "current"
 
     manager.shoal(*RESTORE, "--in-place", "--use-reserve")

@@ -55,7 +55,7 @@ def test_database_waits_for_the_printed_restore(tmp_path: Path, role: str, flags
             until(lambda: "does not have a leader" in swarm_error(survivor), "the quorum is lost", every=0.1)
             removal = run("swarm", "init", "--force-new-cluster")
         else:
-            removal = run("node", "rm", "--force", lost_id)
+            removal = run("node", "rm", "--force", "--yes", lost_id)
         assert "volume shop_uploads exists only on node" in removal
         assert "volume move" not in removal or role == "worker"
         until(lambda: "removed node" in run("service", "ps", "--no-trunc", "shop_db"), "the task waits", every=0.5)

@@ -31,7 +31,7 @@ class RemovalSteps:
             directory = Path(name)
             node = self._deploy_on_new_node(directory, is_scheduled=is_scheduled)
             self._target.world.disconnect(node, 20)
-            removal = self._run(directory, "node", "rm", node)
+            removal = self._run(directory, "node", "rm", "--yes", node)
             self._target.wait(_SETTLE_TIME)
 
             require(("its tasks wait" in removal) == is_scheduled, "removal-announces-the-wait", removal)

@@ -34,15 +34,16 @@ def follow(laptop: Checkout) -> str:
     return command
 
 
-@pytest.mark.parametrize("options", ["", "--every 1m"])
-def test_script_is_warned_and_deploys_the_commit_again(laptop: Checkout, follow: str, options: str) -> None:
+@pytest.mark.parametrize("options", ["--yes", "--yes --every 1m"])
+def test_yes_deploys_the_commit_again(laptop: Checkout, follow: str, options: str) -> None:
     assert WARNING in laptop.shoal(f"{follow} {options}")
     assert sync(laptop) == "bad"
     assert WARNING not in laptop.shoal(follow)
 
 
-def test_terminal_can_keep_the_rollback(laptop: Checkout, follow: str) -> None:
-    with patch("cli.commands.stack.follow.is_interactive", return_value=True), patch("builtins.input", decline):
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_follow_stops_and_keeps_the_rollback(laptop: Checkout, follow: str, is_terminal: bool) -> None:
+    with patch("cli.consent.is_interactive", return_value=is_terminal), patch("builtins.input", decline):
         assert WARNING in laptop.shoal(follow, 1)
     assert sync(laptop) == "good"
 

@@ -95,7 +95,7 @@ class ImageWorkload:
     def _collect(self) -> list[str]:
         tags = list_registry_tags(self._node)
         if sample := self._rng.sample(tags, len(tags) // 2):
-            self._node.shoal("registry", "rm", *(f"{repository}:{tag}" for repository, tag in sample))
+            self._node.shoal("registry", "rm", "--yes", *(f"{repository}:{tag}" for repository, tag in sample))
         return [sys.executable, "-m", "shoal", "registry", "gc", "--force", "--untagged"]
 
     def _write_random_image(self, name: str) -> Path:

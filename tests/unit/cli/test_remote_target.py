@@ -9,7 +9,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from cli import catalog
+from cli import catalog, consent
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.node_info import is_development_node
@@ -17,7 +17,7 @@ from cli.commands.cluster import backup, remove
 from cli.commands.compose import containers
 from cli.commands.stack import down
 from cli.main import run_command_line
-from cli.stack.confirm import confirmation, target
+from cli.stack.confirm import target
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 from tests.harness.daemon import REPO
 from tests.unit.cli.fake import fake_daemon, json_response
@@ -228,7 +228,7 @@ def test_terminal_is_asked_before_a_remote_change(run: Run, monkeypatch: pytest.
 
     questions = []
     monkeypatch.setattr(target, "is_interactive", lambda: True)
-    monkeypatch.setattr(confirmation, "is_interactive", lambda: True)
+    monkeypatch.setattr(consent, "is_interactive", lambda: True)
     monkeypatch.setattr(down, "is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", lambda question: questions.append(question) or "n")
     assert not run(command).has_changed

@@ -60,7 +60,7 @@ class SwarmEndpoints:
     async def leave(self, request: web.Request) -> web.Response:
         losses = await self._lifecycle.fetch_leave_warnings()
         await self._lifecycle.leave(force=http.query_bool(request, "force"))
-        return http.json_response(losses) if losses.warnings else http.empty_response(200)
+        return http.json_response({"Warnings": losses.warnings}) if losses.warnings else http.empty_response(200)
 
     async def get_leave_warnings(self, _: web.Request) -> web.Response:
         return http.json_response(await self._lifecycle.fetch_leave_warnings())

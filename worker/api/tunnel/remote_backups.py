@@ -77,6 +77,7 @@ class _RoutedRestore(NamedTuple):
     request: RestoreVolumeRequest
     site: BackupSite
     warnings: Sequence[str] = ()
+    missed_backup: str = ""  # the one of the warnings that names a newer backup
 
 
 @dataclass(eq=False)
@@ -121,7 +122,7 @@ class BackupRouter:
             posting = post_to_node(self.pool, routed.node, f"{VOLUMES_PATH}/restore/plan", routed.request)
             async with aclosing(posting) as lines:
                 plan = msgspec.json.decode(b"".join([line async for line in lines]), type=RestorePlan)
-        return replace(plan, warnings=[*routed.warnings, *plan.warnings])
+        return replace(plan, warnings=[*routed.warnings, *plan.warnings], missed_backup=routed.missed_backup)
 
     async def _route_restore(self, request: RestoreVolumeRequest, *, strict: bool) -> _RoutedRestore:
         """Choose a restore's node. Raises NotFound if only a node that cannot run it has the backup."""
@@ -145,7 +146,7 @@ class BackupRouter:
         )
         if missed.is_only_match:
             raise NotFound(f"no matching snapshot of volume {request.volume}: {problem}", ("volume", request.volume))
-        return _RoutedRestore(node, request, site, [problem])
+        return _RoutedRestore(node, request, site, [problem], missed_backup=problem)
 
     async def _find_missed_backup(
         self, node: NodeLocation | None, request: RestoreVolumeRequest | BackupFilesRequest, site: BackupSite

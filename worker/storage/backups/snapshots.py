@@ -86,7 +86,8 @@ class RestorePlan(BackupSnapshot, frozen=True, kw_only=True):
     """Describes the snapshot that a restore would use, and what the user should know before it starts."""
 
     warnings: list[str] = []
-    may_not_fit: bool = False  # one of the warnings is about space
+    missed_backup: str = ""  # the warning that another node has a newer backup
+    may_not_fit: bool = False  # the last warning is about space
     space_error: str = ""  # set if the disk can spare nothing, so that the restore would certainly fail
 
 

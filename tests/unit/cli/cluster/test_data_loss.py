@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from cli import data_loss
+from cli import consent
 from cli.main import run_command_line
 from tests.unit.cli.fake import fake_daemon, json_response
 
@@ -17,9 +17,16 @@ ROUTES = dict.fromkeys(
 @pytest.mark.parametrize("command", ["node rm w1", "swarm leave"])
 @pytest.mark.parametrize(
     ("is_terminal", "flag", "answer", "proceeds"),
-    [(True, "", "n", False), (True, "", "y", True), (True, "--yes", None, True), (False, "", None, True)],
+    [
+        (True, "", "n", False),
+        (True, "", "y", True),
+        (True, "--yes", None, True),
+        (False, "", None, False),
+        (False, "--force", None, False),
+        (False, "--yes", None, True),
+    ],
 )
-def test_data_loss_is_confirmed_on_a_terminal_and_otherwise_printed(
+def test_data_loss_needs_consent_and_is_named_once(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
@@ -31,9 +38,26 @@ def test_data_loss_is_confirmed_on_a_terminal_and_otherwise_printed(
 ) -> None:
     prompts: list[str] = []
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
-    monkeypatch.setattr(data_loss, "is_interactive", lambda: is_terminal)
+    monkeypatch.setattr(consent, "is_interactive", lambda: is_terminal)
     monkeypatch.setattr("builtins.input", lambda prompt: prompts.append(prompt) or answer)
     with fake_daemon(tmp_path, ROUTES) as daemon:
         code = run_command_line(["-H", daemon.url, *f"{command} {flag}".split()])
     assert (code == 0, any(not line.startswith("GET") for line in daemon.lines)) == (proceeds, proceeds)
-    assert ("volume data" in "".join(prompts), "volume data" in capsys.readouterr().err) == (bool(answer), not answer)
+    assert len(prompts) == bool(answer)
+    assert "".join([*prompts, capsys.readouterr().err]).count("volume data") == 1
+
+
+@pytest.mark.parametrize("command", ["node rm w1", "swarm leave"])
+def test_note_is_printed_and_stops_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str) -> None:
+    notes = ["volume init is recreated from the project's files"]
+    routes = dict.fromkeys(ROUTES, json_response({"Warnings": notes, "Notes": notes}))
+    with fake_daemon(tmp_path, routes) as daemon:
+        assert run_command_line(["-H", daemon.url, *command.split()]) == 0
+    assert capsys.readouterr().err.count("is recreated") == 1
+
+
+def test_stop_for_one_node_removes_no_other(tmp_path: Path) -> None:
+    routes = ROUTES | {"GET /shoal/v1/cluster/node-data/w0": json_response({"Warnings": []})}
+    with fake_daemon(tmp_path, routes) as daemon:
+        assert run_command_line(["-H", daemon.url, "node", "rm", "w0", "w1"]) == 1
+    assert all(line.startswith("GET") for line in daemon.lines)

@@ -1,6 +1,7 @@
 """Tests `shoal registry` against canned responses."""
 
 import json
+import sys
 from pathlib import Path
 
 import pytest
@@ -105,16 +106,19 @@ def test_update_sends_replication_settings(tmp_path: Path) -> None:
     assert json.loads(requests[0][1]) == {"copies": 3, "patience": 60}
 
 
-@pytest.mark.parametrize(("answer", "is_removed"), [(None, True), ("y", True), ("", False)])
-def test_rm_names_the_services_of_an_image_and_asks_only_on_a_terminal(
+@pytest.mark.parametrize(
+    ("flags", "answer", "is_removed"), [([], None, False), (["--yes"], None, True), ([], "y", True), ([], "", False)]
+)
+def test_rm_names_the_services_of_an_image_and_needs_consent(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
+    flags: list[str],
     answer: str | None,
     is_removed: bool,
 ) -> None:
-    monkeypatch.setattr("cli.commands.registry.content.is_interactive", lambda: answer is not None)
-    monkeypatch.setattr("builtins.input", lambda _: answer)
+    monkeypatch.setattr("cli.consent.is_interactive", lambda: answer is not None)
+    monkeypatch.setattr("builtins.input", lambda question: sys.stderr.write(question) and answer)
     consumers = [
         {"Kind": "service", "Name": "shop_web", "Reason": "spec"},
         {"Kind": "stack", "Name": "blog", "Reason": "rollback"},
@@ -124,7 +128,7 @@ def test_rm_names_the_services_of_an_image_and_asks_only_on_a_terminal(
         f"DELETE {PATH}/manifests": json_response(None),
     }
     with fake_daemon(tmp_path, responses) as daemon:
-        code = run_command_line(["-H", daemon.url, "registry", "rm", "app@sha256:00"])
+        code = run_command_line(["-H", daemon.url, "registry", "rm", *flags, "app@sha256:00"])
 
     output = capsys.readouterr()
     assert "app@sha256:00 is used by service shop_web" in output.err

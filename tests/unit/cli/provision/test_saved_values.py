@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from cli import consent
 from cli.api.errors import SilentExit
 from cli.commands.cluster import take_over
 from cli.provision.remote import RemoteCommandError
@@ -69,7 +70,7 @@ def test_file_is_private_and_never_overwritten() -> None:
 def test_output_names_the_file_and_the_lost_secrets_but_no_value(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    take_over.save_values_or_ask(host_with_task(tmp_path), yes=True)
+    take_over.save_task_values(host_with_task(tmp_path), yes=True)
     (path,) = (tmp_path / "take-over").iterdir()
     output = capsys.readouterr()
     assert "hunter2" in path.read_text()
@@ -77,7 +78,7 @@ def test_output_names_the_file_and_the_lost_secrets_but_no_value(
     assert "no longer has these secrets, as after a reboot: key" in output.err
 
 
-def test_failed_write_warns_a_script_and_leaves_no_partial_file(
+def test_failed_write_stops_a_script_and_leaves_no_partial_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def fail(_: int) -> None:
@@ -85,7 +86,10 @@ def test_failed_write_warns_a_script_and_leaves_no_partial_file(
 
     host = host_with_task(tmp_path)
     monkeypatch.setattr(os, "fsync", fail)
-    take_over.save_values_or_ask(host, yes=False)
+    with pytest.raises(consent.Stopped, match="No space left on device"):
+        take_over.save_task_values(host, yes=False)
+
+    take_over.save_task_values(host, yes=True)
     assert "No space left on device" in capsys.readouterr().err
     assert not [*(tmp_path / "take-over").iterdir()]
 
@@ -95,8 +99,8 @@ def test_interrupted_transfer_asks_on_a_terminal_without_showing_data(monkeypatc
         raise RemoteCommandError("file assignments AAAA\nfile t1/0 aHVudGVyMg==")
 
     prompts: list[str] = []
-    monkeypatch.setattr(take_over, "is_interactive", lambda: True)
+    monkeypatch.setattr(consent, "is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", lambda prompt: prompts.append(prompt) or "n")
     with pytest.raises(SilentExit):
-        take_over.save_values_or_ask(SimpleNamespace(run=run), yes=False)
+        take_over.save_task_values(SimpleNamespace(run=run), yes=False)
     assert "saving them failed: the transfer was interrupted\n" in prompts[0]

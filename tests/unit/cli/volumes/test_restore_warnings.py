@@ -1,48 +1,65 @@
-"""A restore that may not fit asks on a terminal, and never in a script."""
+"""Tests which of the daemon's warnings stop a restore, against canned responses."""
 
+from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
-from cli.api.errors import ApiError, SilentExit
-from cli.commands.volume import restore_warnings
-from cli.commands.volume.restore_warnings import confirm_restore
+from cli.main import run_command_line
+from tests.unit.cli.fake import chunked_response, error_response, fake_daemon, json_response
 
-REQUEST = {"Volume": "data"}
-
-
-def answer_with(text: str, monkeypatch: pytest.MonkeyPatch) -> Mock:
-    prompt = Mock(return_value=text)
-    monkeypatch.setattr(restore_warnings, "is_interactive", lambda: True)
-    monkeypatch.setattr("builtins.input", prompt)
-    return prompt
+PATH = "POST /shoal/v1/volumes/restore"
+NO_SPACE = {"Warnings": ["the backup may not fit"], "MayNotFit": True}
+OLDER = {"Warnings": ["node b has a newer backup"], "MissedBackup": "node b has a newer backup"}
 
 
-def client_with_plan(plan: Any) -> Mock:
-    return Mock(post=Mock(side_effect=[plan]))
+def is_restore_requested(tmp_path: Path, plan: dict[str, Any] | None, flags: str) -> bool:
+    warning = b'{"warning": "%b"}\n' % plan["Warnings"][0].encode() if plan else b"{}\n"
+    routes = {
+        "GET /volumes/data": json_response({"Name": "data"}),
+        f"{PATH}/plan": json_response(plan) if plan else error_response(404, "no such backup"),
+        PATH: chunked_response(warning),
+    }
+    with fake_daemon(tmp_path, routes) as daemon:
+        run_command_line(["-H", daemon.url, "volume", "restore", "data", *flags.split()])
+    return PATH in daemon.lines or f"{PATH}/in-place" in daemon.lines
 
 
-def test_user_can_decline_or_accept_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
-    plan = {"Warnings": ["the backup may not fit"]}
-    prompt = answer_with("n", monkeypatch)
-    with pytest.raises(SilentExit):
-        confirm_restore(client_with_plan(plan), REQUEST)
-    assert "the backup may not fit" in prompt.call_args.args[0]
+@pytest.mark.parametrize(("plan", "flags"), [(NO_SPACE, "--in-place"), (OLDER, "--in-place"), (OLDER, "--to old")])
+@pytest.mark.parametrize(
+    ("consent", "answer", "proceeds"), [("", "", False), ("--yes", "", True), ("", "n", False), ("", "y", True)]
+)
+def test_harmful_restore_needs_consent(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    plan: dict[str, Any],
+    flags: str,
+    consent: str,
+    answer: str,
+    proceeds: bool,
+) -> None:
+    monkeypatch.setattr("cli.consent.is_interactive", lambda: bool(answer))
+    monkeypatch.setattr("builtins.input", lambda _: answer)
+    assert is_restore_requested(tmp_path, plan, f"{flags} {consent}") == proceeds
 
-    answer_with("y", monkeypatch)
-    assert confirm_restore(client_with_plan(plan), REQUEST)
+
+@pytest.mark.parametrize("plan", [NO_SPACE, {"Warnings": ["only node b has this backup"]}])
+def test_restore_to_a_new_volume_only_warns(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], plan: dict[str, Any]
+) -> None:
+    assert is_restore_requested(tmp_path, plan, "--to old")
+    assert plan["Warnings"][0] in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("plan", [{}, ApiError(404, "no such backup")], ids=["fits", "plan fails"])
-def test_nothing_is_asked_without_a_warning(plan: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    prompt = answer_with("n", monkeypatch)
-    assert not confirm_restore(client_with_plan(plan), REQUEST)
-    assert not prompt.called
+def test_accepted_warning_is_not_repeated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("cli.consent.is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", lambda _: "y")
+    assert is_restore_requested(tmp_path, OLDER, "--to old")
+    assert "newer backup" not in capsys.readouterr().err
 
 
-def test_script_sends_no_extra_request(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(restore_warnings, "is_interactive", lambda: False)
-    client = Mock()
-    assert not confirm_restore(client, REQUEST)
-    assert not client.post.called
+@pytest.mark.parametrize("plan", [None, NO_SPACE | {"SpaceError": "not enough disk space"}])
+def test_restore_that_is_certain_to_fail_reports_its_own_error(tmp_path: Path, plan: dict[str, Any] | None) -> None:
+    assert is_restore_requested(tmp_path, plan, "--in-place")
