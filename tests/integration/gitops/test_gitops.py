@@ -1,6 +1,5 @@
 """Tests GitOps sync: the cluster deploys a stack from a git repository, regardless of which manager leads."""
 
-import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -161,30 +160,28 @@ def test_stack_is_named_as_in_a_clone(cluster: DaemonCluster, repository: tuple[
     assert manager.shoal("stack", "follow", "--stop", default).returncode == 0
 
 
-def test_follow_prints_its_files_and_asks_before_using_an_override_file(
+def test_follow_prints_its_files_and_reports_a_commit_that_its_override_file_blocks(
     cluster: DaemonCluster, repository: tuple[GitRepository, str]
 ) -> None:
     source, url = repository
     leader = cluster.leader(cluster[0])
     follow = ("stack", "follow", "-p", "overridden", url)
-    source.commit({"compose.yaml": "services: {}", "compose.override.yaml": "services: {}"})
+    override = "services: {web: {environment: {DEBUG: 'on'}}}"
+    compose = "services: {web: {image: busybox, pull_policy: never, deploy: {replicas: 0}}}"
+    source.commit({"compose.yaml": compose, "compose.override.yaml": override})
 
-    keyboard, terminal = os.openpty()
-    with open(keyboard, "r+b", buffering=0) as user, open(terminal, "r+b", buffering=0) as device:
-        user.write(b"n\n")
-        command = [sys.executable, "-m", "shoal", "-H", leader.url, *follow]
-        declined = subprocess.run(command, stdin=device, stdout=device, stderr=subprocess.PIPE, text=True, check=False)
-    assert "Nothing was changed" in declined.stderr
-    assert leader.api_error("/shoal/v1/cluster/stacks/overridden")
+    blocked = leader.shoal(*follow)
+    assert "Compose files: compose.yaml, compose.override.yaml\n" in blocked.stdout
+    assert (blocked.returncode, "would apply compose.override.yaml" in blocked.stderr) == (1, True), blocked.stderr
+    assert leader.api_error("/services/overridden_web")
 
-    scripted = leader.shoal(*follow)
-    assert "Compose files: compose.yaml, compose.override.yaml\n" in scripted.stdout
-    assert "will also use compose.override.yaml" in scripted.stderr
+    assert leader.shoal(*follow, "--yes").returncode == 0
+    until(lambda: not leader.api_error("/services/overridden_web"), "the commit is deployed", timeout=60)
 
     explicit = leader.shoal(*follow, "--path", "compose.yaml")
     assert "Compose files: compose.yaml\n" in explicit.stdout
     assert not explicit.stderr
-    assert leader.shoal("stack", "follow", "--stop", "overridden").returncode == 0
+    assert leader.shoal("stack", "rm", "overridden").returncode == 0
 
 
 def test_each_commit_is_deployed_once_across_leader_changes(

@@ -16,7 +16,7 @@ def follow(tmp_path: Path, *flags: str, override: str = OVERRIDE, is_blocked: bo
     """Return the exit code and the requests to sync."""
     build = {
         "Number": 1,
-        "Source": {"Commit": "a" * 40, "Subject": "Add the site", "Branch": "main"},
+        "Source": {"Commit": "a" * 40, "Subject": "Add the site", "Uncommitted": False},
         "Status": "failed",
         "IsBlocked": is_blocked,
         "FinishedAt": "2026-01-01T00:00:00Z",

@@ -1,17 +1,20 @@
 """Tests that every cleanup agrees on what is still needed, and that commands name the data that they abandon."""
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, PINNED_NODE_KEY
+from common.errors import Unavailable
 from common.model import (
     BackupTarget,
     Cluster,
     Network,
     Node,
     NodeDescription,
+    NodeSpec,
     Service,
     Stack,
     StackSpec,
@@ -238,6 +241,21 @@ async def test_node_removal_names_the_abandoned_data_and_records_the_loss(manage
     assert await manager.call("DELETE", "/nodes/w1") == (200, {"Warnings": plan["Warnings"]})
     losses = {p.spec.name: [loss.cause for loss in p.losses] for p in manager.store.view().all(VolumePlacement)}
     assert losses == {"data": ["node w1 was removed"], "cache": []}
+
+
+@pytest.mark.parametrize("has_quorum", [True, False])
+async def test_loss_of_a_leaving_manager_is_only_a_note_without_a_quorum(
+    manager: Api, monkeypatch: pytest.MonkeyPatch, has_quorum: bool
+) -> None:
+    other = Node(id="m2", spec=NodeSpec(role="manager"))
+    placement = VolumePlacement(id="p", spec=VolumePlacementSpec(name="data"), primary=NODE)
+    await manager.store.commit([PutObject(other), PutObject(placement)])
+    error = None if has_quorum else Unavailable("no leader")
+    monkeypatch.setattr(manager.store, "check_available", AsyncMock(side_effect=error))
+
+    report = await manager.get(LEAVE_WARNINGS_PATH)
+    assert len(report["Warnings"]) == 1
+    assert report["Notes"] == ([] if has_quorum else report["Warnings"])
 
 
 async def test_last_manager_warns_about_backup_keys_and_keeps_nothing_of_the_cluster(manager: Api) -> None:
