@@ -97,7 +97,7 @@ class BackupRouter:
     async def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
         """Restore a volume and report it to the manager. If the volume's primary was lost, the restoring node becomes the primary."""
         name = request.to or request.volume
-        node, request, _, warnings = await self._route_restore(request, strict=False)
+        node, request, _, warnings, _ = await self._route_restore(request, strict=False)
         is_restored = False  # another node reports its failure in a message
         async with aclosing(
             self._run_remotely(node, "restore", request) if node else self.local.restore(request)
