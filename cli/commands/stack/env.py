@@ -158,7 +158,7 @@ def import_file(session: CliSession, stack: str | None, applies: bool, named: st
 @click.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
 @click.pass_obj
 def apply(session: CliSession, stack: str | None, dry_run: bool, show_values: bool, detach: bool) -> None:
-    """Creates a revision with the same images and files, and needs no checkout. `shoal rollback` undoes it."""
+    """Creates a revision with the same images and files, and needs no checkout. `shoal rollback --yes` undoes it."""
     plan = _send_apply(session, _require_stack(session, stack), {}, dry_run=dry_run, show_values=show_values)
     if not dry_run and not detach:
         _wait_until_applied(session, plan)
@@ -277,6 +277,6 @@ def _wait_until_applied(session: CliSession, plan: Plan) -> None:
             StatusLines(step.get("Key", "").partition(".")[2] for step in steps),
         )
     except CliError as error:
-        advice = f"The new values are still stored: correct them, or run `shoal rollback {plan['Name']}`."
+        advice = f"The new values are still stored: correct them, or run `shoal rollback --yes {plan['Name']}`."
         raise CliError(f"{error}\n{advice}", error.exit_code) from None
     warn_about_unreachable_services(session.client, plan["Name"], [step["Name"] for step in steps])

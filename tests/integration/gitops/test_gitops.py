@@ -167,7 +167,7 @@ def test_follow_prints_its_files_and_reports_a_commit_that_its_override_file_blo
     leader = cluster.leader(cluster[0])
     follow = ("stack", "follow", "-p", "overridden", url)
     override = "services: {web: {environment: {DEBUG: 'on'}}}"
-    compose = "services: {web: {image: busybox, pull_policy: never, deploy: {replicas: 0}}}"
+    compose = "services: {web: {image: 'localhost:1/web:1', deploy: {replicas: 0}}}"
     source.commit({"compose.yaml": compose, "compose.override.yaml": override})
 
     blocked = leader.shoal(*follow)
