@@ -81,11 +81,17 @@ def find_services_to_start(session: CliSession, names: Sequence[str]) -> list[Se
     return create_selector(session).select_to_start()
 
 
-def find_services_to_stop(session: CliSession, names: Sequence[str]) -> list[Service]:
-    if not names:
-        return create_selector(session).select_to_stop()
-    services = find_project_services(session, names, skip_undeployed=True)
-    create_selector(session).check_named(services)
+def find_services_to_stop(session: CliSession, names: Sequence[str], verb: str, *, yes: bool) -> list[Service]:
+    """Raises CliError if they belong to another repository, unless the user consents to `verb` them."""
+    from cli.stack.confirm.takeover import confirm_takeover  # commands that only read start faster
+
+    selector = create_selector(session)
+    if names:
+        services = find_project_services(session, names, skip_undeployed=True)
+        selector.check_named(services)
+    else:
+        services = selector.select_to_stop()
+    confirm_takeover(session.client, current_project_name(session), selector, services, verb, yes=yes)
     return services
 
 

@@ -20,7 +20,9 @@ from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.directory_record import record_directory
 from cli.stack.checkout.variables import fetch_stored_variables
 from cli.stack.checks.finding import Finding, Severity
+from cli.stack.checks.missing_commit import is_behind_service
 from cli.stack.checks.registry import CHECKS, DeployMode
+from cli.stack.checks.unfetched import describe_unfetched_files
 from cli.stack.commit.commit import CommitOptions, DeploymentSender
 from cli.stack.commit.plan import read_stops
 from cli.stack.commit.request import with_notes
@@ -95,6 +97,7 @@ class Deploy:
         fields = {**self._options.fields, **(fields or {})}
         if self._options.one_off is None and "Source" not in fields:
             fields["Source"] = self._checkout.source  # the user may commit during the build
+            fields["History"] = self._checkout.head.history
 
         preview_id = register_preview(self._node.client, self._checkout.project)
         has_waited = self._images.has_pending_builds or self.confirmation.has_asked
@@ -115,6 +118,13 @@ class Deploy:
                 else:
                     raise
         return self._commit(images, fields)
+
+    def fetch_stops(self) -> list[Finding]:
+        """Return the managers' stops, from a dry run."""
+        return [Finding(stop, Severity.STOP) for stop in self._sender.predict_stops(self._images.predict())]
+
+    def is_behind_service(self, service: str) -> bool:
+        return is_behind_service(self._checkout, self._stack, service)
 
     def plan(self, *, resolves_images: bool = True) -> Plan:
         """Check, and return the plan without building or changing anything."""
@@ -139,7 +149,7 @@ class Deploy:
     def _read_stack(self) -> DeployedStack:
         forecast = Forecast(
             lambda: self._sender.plan(self._images.predict())["Steps"],
-            self._images.describe_unfetched,
+            self._images.find_unfetched,
             self._images.predict_platforms,
         )
         return DeployedStack(self._node, self._checkout, forecast)
@@ -156,12 +166,14 @@ class Deploy:
         """A dry run finds the managers' stops. If no question, build or upload precedes it, the commit does that instead."""
         if not (self.confirmation.needs_consent(findings) or self._images.has_pending_builds or self._stack.path_plan):
             return []
-        return [Finding(stop, Severity.STOP) for stop in self._sender.predict_stops(self._images.predict())]
+        return self.fetch_stops()
 
     def _commit(self, images: ProjectImages, fields: Mapping[str, Any]) -> Plan:
         self._record_directory()
         records = {"BuildInputs": images.build_inputs, "BuildFiles": images.build_files}
         body = {**self._sender.encode(images.built), **records, **fields}
+        if unfetched := describe_unfetched_files(self._stack):
+            body["UnfetchedFiles"] = unfetched
         if not self._options.body:  # as in Swarm, the managers never stop `stack deploy`
             body["AcceptedStops"] = self.confirmation.passed
         return with_notes(self._sender.commit(body), list_notes(self._findings))

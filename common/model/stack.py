@@ -89,6 +89,28 @@ class RevisionSource(Spec, omit_defaults=False, frozen=True, kw_only=True):
     uncommitted: bool = False
 
 
+class CommitHistory(Spec, omit_defaults=False, frozen=True, kw_only=True):
+    """Places a commit in its repository, for clones that lack it (cli/stack/checkout/commit_history.py).
+
+    `committed_at` is a Unix time, or 0 if it is unknown. `ancestors` has the abbreviated hashes of the nearest ones.
+    """
+
+    committed_at: int = 0
+    branches: list[str] = []
+    ancestors: list[str] = []
+
+
+class ProjectDeploy(Spec, frozen=True, kw_only=True):
+    """Records a deploy from a project's compose `files`, with the `services` that no later one has deployed."""
+
+    project: ProjectIdentity
+    files: list[str] = []
+    services: list[str] = []
+    source: RevisionSource | None = None
+    history: CommitHistory = CommitHistory()
+    at: datetime = EPOCH
+
+
 class EnvFileTemplate(Spec, frozen=True, kw_only=True):
     """Records what a service got through one `env_file`. `local` is None if no file was read, and `stored` outranks it."""
 
@@ -164,6 +186,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `remove_orphans`: remove all services that the files do not declare.
     - `origin`: the files that the project was read from, which clients compare before the next deploy.
     - `source`: the commit of the project's checkout, if it has one.
+    - `history`: the facts about that commit. `unfetched_files`: see manager/stacks/checkouts/unfetched_files.py.
     - `build_attempt`: the attempt of a followed stack's build that sends this deployment.
     - `no_start`: services that are not running are stored as stopped.
     - `recreate`: the services whose tasks are replaced even if nothing has changed.
@@ -230,6 +253,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     accepted_stops: list[str] | None = None
     unknown_local_targets: list[str] = []
     backed_up_volumes: list[str] = []
+    history: CommitHistory | None = None
+    unfetched_files: dict[str, list[str]] = {}
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):
@@ -277,6 +302,8 @@ class Revision(Spec, frozen=True, kw_only=True):
     `hostnames` lists the names that need ACME certificates, and `published_names` those that other stacks resolve, by shared network.
     Earlier releases did not record them.
 
+    `project_deploys`: see manager/stacks/checkouts/project_deploys.py. Versions before 0.9.0 do not record them.
+
     `pruned_builds` lists the digests of its images that `shoal system prune --old-builds` has deleted.
 
     `progress` has a record for each service, by compose key, from which `status` and `error` follow (manager/state/stacks/progress.py). The
@@ -306,6 +333,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     service_files: list[ServiceFile] = []
     published_names: dict[str, list[str]] = {}
     pruned_builds: list[str] = []
+    project_deploys: list[ProjectDeploy] = []
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):
@@ -436,6 +464,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `projects`: see manager/stacks/selection/projects.py. Versions before 0.8.0 do not record them.
     - `ended_jobs`: see manager/state/stacks/ended_jobs.py. Versions before 0.8.0 do not record them.
     - `checked_paths`: see manager/stacks/paths/checked_paths.py. Versions before 0.8.0 do not record them.
+    - `unfetched_files`: see manager/stacks/checkouts/unfetched_files.py. Versions before 0.9.0 do not record them.
     - `unapproved_user`, `unapproved_deploys`: see manager/state/access/commit_inputs.py.
     - `canceled_build`: the number of the last build that a user has canceled.
     - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/deploys/reported_notes.py).
@@ -471,6 +500,7 @@ class Stack(Object, frozen=True, kw_only=True):
     unapproved_deploys: UnapprovedDeploys | None = None
     canceled_build: int = 0
     file_sets: list[FileSet] = []
+    unfetched_files: dict[str, list[str]] = {}
 
     @property
     def current_revision(self) -> Revision:

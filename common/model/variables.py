@@ -7,7 +7,7 @@ from datetime import datetime
 import msgspec
 
 from common.model.base import EPOCH, Object, Spec
-from common.model.stack import RemovedService, StackSpec
+from common.model.stack import ProjectDeploy, RemovedService, StackSpec
 
 
 class VariableExpression(Spec, frozen=True, kw_only=True):
@@ -91,11 +91,14 @@ class StackVariables(Object, frozen=True, kw_only=True):
     unapproved_keys: list[str] | None = None  # those that deploy users have set or removed, or None if unknown
     is_lenient: bool = False  # see manager/stacks/strict.py
     footprints: dict[str, ServiceFootprint] = {}  # of the services that `down` or `rm` has removed, by compose key
+    former_deploys: list[ProjectDeploy] = []  # see manager/stacks/checkouts/project_deploys.py
+    unfetched_files: dict[str, list[str]] = {}  # see manager/stacks/checkouts/unfetched_files.py
 
     @property
     def is_empty(self) -> bool:
-        has_records = self.sealed_sources or self.removed_services or self.footprints or self.unapproved_user
-        has_accepted_paths = any(self.checked_paths.values())
+        has_former_services = self.removed_services or self.footprints or self.former_deploys
+        has_records = self.sealed_sources or has_former_services or self.unapproved_user
+        has_accepted_paths = any(self.checked_paths.values()) or any(self.unfetched_files.values())
         return not (self.variables or self.empty_files or self.is_lenient or has_records or has_accepted_paths)
 
 

@@ -75,16 +75,6 @@ class PathCheckout:
         empty = {name for name, entry in listing.items() if entry.kind == DIRECTORY} - {*map(parent_name, listing)}
         return sorted(map(encode_name, self.find_absent_parts() & empty))
 
-    def find_committed_submodules(self, commit: str) -> set[str]:
-        """Return the encoded names of a commit's submodules, or none if this clone lacks the commit."""
-        names = set()
-        with suppress(GitError):
-            for line in self._list("ls-tree", "-r", "-d", commit):
-                details, _, name = line.partition("\t")
-                if details.startswith(_SUBMODULE_MODE):
-                    names.add(encode_name(self._listing_name(name)))
-        return names
-
     def is_shallow_clone_at(self, directory: str) -> bool:
         if not directory or find_work_tree(Path(os.path.realpath(directory))) != find_work_tree(self._directory):
             return False

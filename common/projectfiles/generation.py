@@ -34,6 +34,7 @@ from common.projectfiles.deployed import DeployedPaths
 from common.projectfiles.gitignore import IgnoreRules
 from common.projectfiles.listing import EMPTY_DIRECTORY, TEXT, Listing, encode_name, listing_digest, with_mount_points
 from common.projectfiles.manifest import FOLLOWED_CHECKOUT, FilesManifest, FileTracking, read_ignore_files
+from common.projectfiles.unfetched import UnfetchedFiles
 
 _MAX_TAG_NAME_LENGTH = 60
 _USUAL_DIRECTORY_MODES = (0o700, 0o750, 0o755, 0o775, 0o777)
@@ -73,8 +74,8 @@ class SentPath(NamedTuple):
 class GenerationPlanner:
     """Collects the deliveries and the notes of one deploy. Its methods block, and raise ComposeError.
 
-    `is_followed` means that the checkout is a followed repository's, which has only tracked files. `warnings` need the user's confirmation.
-    `blockers` also stop a script.
+    `is_followed` means that the checkout is a followed repository's, which has only tracked files.
+    `unfetched` has an entry for each path that was examined.
     """
 
     stack: str
@@ -86,7 +87,7 @@ class GenerationPlanner:
     sent_paths: list[SentPath] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
-    blockers: list[str] = field(default_factory=list)
+    unfetched: dict[str, UnfetchedFiles] = field(default_factory=dict)
 
     def with_image(self, source: PathSource, content: PathContent) -> PathContent:
         if content.listing is not None:
@@ -97,7 +98,7 @@ class GenerationPlanner:
 
         if os.path.exists(source.location):
             if self._is_new_path(source):
-                self._check_submodules(source, {CONTENT_NAME: EMPTY_DIRECTORY})
+                self._record_unfetched(source, {CONTENT_NAME: EMPTY_DIRECTORY})
         elif content.image and (image := self._empty_removed_directory(source, content)):
             return content._replace(image=image, reason="")
         return content
@@ -107,16 +108,16 @@ class GenerationPlanner:
         is_changed = self._image_name(source, digest) != source.deployed.image
         is_stored = not source.deployed.image or self.is_stored(source.deployed.image)
         if is_stored and not is_changed:
+            self._record_unfetched(source, listing, is_deployed=True)
             return source.deployed.image
 
-        self._check_lfs_pointers(source, listing)
         files = self._describe_checkout(source, content, listing, digest)
         if not (is_changed and self._needs_comparison(source, content)):
-            self._check_submodules(source, listing)
+            self._record_unfetched(source, listing, is_deployed=not is_changed)
             return self._add_delivery(source, files, "")
 
         files, comparison = self._compare_with_history(source, files)
-        self._check_submodules(source, listing, comparison.new_directories)
+        self._record_unfetched(source, listing, comparison.new_directories)
         check_no_conflicts(source, comparison.conflicts)
         if comparison.removals:
             checkout = PathCheckout(source.path, source.location)
@@ -187,32 +188,20 @@ class GenerationPlanner:
             return self.deployed.clean_directory == ""
         return checkout.is_shallow_clone_at(self.deployed.clean_directory or "")
 
-    def _check_submodules(self, source: PathSource, listing: Listing, new_directories: Collection[str] = ()) -> None:
-        """Report uninitialized submodules. Only a new one stops a script, because the stack has worked without the others."""
-        checkout = PathCheckout(source.path, source.location)
-        submodules = checkout.find_empty_submodules(listing)
-        if not submodules:
-            return
-        text = (
-            f"These submodules would be deployed as empty directories: {format_names(source.path, submodules)}. "
-            "If the services need them, run `git submodule update --init --recursive` first."
-        )
-        undeployed = {name for name in submodules if self._is_new_path(source) or name in new_directories}
-        if self.deployed.commit and undeployed - checkout.find_committed_submodules(self.deployed.commit):
-            self.blockers.append(text)
-        else:
-            self.warnings.append(text)
-
-    def _check_lfs_pointers(self, source: PathSource, listing: Listing) -> None:
+    def _record_unfetched(
+        self, source: PathSource, listing: Listing, new_directories: Collection[str] = (), *, is_deployed: bool = False
+    ) -> None:
+        submodules = PathCheckout(source.path, source.location).find_empty_submodules(listing)
         candidates = (
             name for name, entry in listing.items() if entry.kind == TEXT and entry.size in USUAL_POINTER_SIZES
         )
         pointers = [name for name in candidates if is_lfs_pointer(source.location + name.removeprefix(CONTENT_NAME))]
-        if pointers:
-            names = format_names(source.path, sorted(map(encode_name, pointers)))
-            self.warnings.append(
-                f"These files would be deployed as Git LFS pointers: {names}. Run `git lfs pull` first."
-            )
+        self.unfetched[source.path] = UnfetchedFiles(
+            submodules=[format_names(source.path, [name]) for name in submodules],
+            pointers=[format_names(source.path, [encode_name(name)]) for name in pointers],
+            is_new=self._is_new_path(source) or any(name in new_directories for name in submodules),
+            is_deployed=is_deployed,
+        )
 
     def _is_new_path(self, source: PathSource) -> bool:
         return not source.deployed.image and source.path not in self.deployed.volumes

@@ -55,6 +55,7 @@ from common.projectfiles.parent_mounts import find_included_roots, is_parent_dir
 from common.projectfiles.project_root import find_separable_paths, list_unmounted_entries
 from common.projectfiles.replaced import check_data_not_replaced
 from common.projectfiles.sharing import describe_unshared_volume
+from common.projectfiles.unfetched import UnfetchedFiles
 from common.projectfiles.usage import fetch_usage, is_unwritten
 
 MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of replicas and set-aside copies
@@ -64,7 +65,7 @@ class ProjectPathPlan(NamedTuple):
     """Holds the rewritten project, the files to send, and notes for the user.
 
     `reported_notes` still apply, but an earlier deploy has printed them, so only a plan repeats them.
-    `warnings` need confirmation, and `blockers` also stop a script.
+    `warnings` name the untracked files that are replaced, and `unfetched` what the checkout lacks of its commit, by path.
     `new_volumes` lists the paths that get their first volume although no setting asks for one.
     """
 
@@ -73,7 +74,7 @@ class ProjectPathPlan(NamedTuple):
     notes: list[str]
     reported_notes: list[str]
     warnings: list[str]
-    blockers: list[str]
+    unfetched: dict[str, UnfetchedFiles]
     new_volumes: list[PathSource]
     sent_paths: list[SentPath]
 
@@ -151,7 +152,7 @@ class _MountPlanner:
             notes=generations.notes,
             reported_notes=[],
             warnings=generations.warnings,
-            blockers=generations.blockers,
+            unfetched=generations.unfetched,
             new_volumes=[],
             sent_paths=generations.sent_paths,
         )

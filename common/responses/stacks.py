@@ -117,12 +117,42 @@ class StackSummaryJson(StackOriginsJson, total=False):
     Source: SourceJson | None
 
 
+class CommitHistoryJson(TypedDict):
+    CommittedAt: int
+    Branches: list[str]
+    Ancestors: list[str]
+
+
+class OwnDeployJson(TypedDict):
+    """Describes a deploy of the command's project. `Commit` is "" if it had none."""
+
+    Services: list[str]
+    Commit: str
+    Subject: str
+    History: CommitHistoryJson
+    Checkout: str
+    At: Timestamp
+
+
+class ForeignDeployJson(TypedDict):
+    """Describes a deploy from another repository, or from another directory of the command's."""
+
+    Services: list[str]
+    Repository: str
+    IsSameRepository: bool
+    Path: str
+    Files: list[str]
+
+
 class SelectionJson(TypedDict):
     """Describes the response of POST /cluster/stacks/{name}/selection: see manager/stacks/selection/coverage.py."""
 
     Orphans: list[str]
     Others: list[str]
     Needed: list[str]
+    OwnDeploys: NotRequired[list[OwnDeployJson]]  # newest first
+    ForeignDeploys: NotRequired[list[ForeignDeployJson]]
+    UnfetchedFiles: NotRequired[dict[str, list[str]]]
 
 
 class CommitRoleJson(TypedDict):

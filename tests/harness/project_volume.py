@@ -17,6 +17,7 @@ from common.projectfiles.deployed import DeployedContent, DeployedPaths
 from common.projectfiles.generation import GenerationPlanner
 from common.projectfiles.listing import Listing
 from common.projectfiles.manifest import FilesManifest
+from common.projectfiles.unfetched import UnfetchedFiles
 from common.protocol.project_files_api import CheckFilesRequest
 from worker.volumes.project_check import check_image, check_volume, stream_combined_image
 from worker.volumes.project_content import ROOT, deliver_files, is_delivered, prepare_mount_source
@@ -43,7 +44,7 @@ class ProjectVolume:
         self.deployed = DeployedContent()
         self.nested: Listing = {}
         self.warnings = ""
-        self.blockers: list[str] = []
+        self.unfetched = UnfetchedFiles()
         self.paths = DeployedPaths(volumes=["app"])
         self.is_followed = False
         self.is_read_only = False
@@ -106,7 +107,7 @@ class ProjectVolume:
         self.deployed = DeployedContent(image, DATA_PATH, content.policy)
         self.warnings = "\n".join(planner.warnings)
         self._deployed_checkout = self.checkout
-        self.blockers = planner.blockers
+        self.unfetched = planner.unfetched.get("app", UnfetchedFiles())
         return "\n".join(planner.notes)
 
     def roll_back(self, generation: DeployedContent) -> None:

@@ -76,27 +76,6 @@ def clone(checkout: GitRepository, parent: Path, *options: str) -> Path:
     return parent / STACK
 
 
-def test_only_a_clone_that_is_behind_the_stack_gets_a_warning(
-    cluster: VirtualCluster, checkout: GitRepository, tmp_path: Path
-) -> None:
-    checkout.commit(compose_file("web", "worker"))
-    shoal(cluster, checkout.directory, "up", "--no-start")
-    behind = clone(checkout, tmp_path / "behind")
-    commit = checkout.commit(compose_file("web"))
-
-    for directory in (clone(checkout, tmp_path / "ci", "--depth=1"), clone(checkout, tmp_path / "teammate")):
-        output = shoal(cluster, directory, "up", "--no-start")
-        assert "deployed from" not in output
-        assert "runs commit" not in output
-        assert shoal(cluster, directory, "service", "ls", "--format", "{{.Name}}").split() == [f"{STACK}_web"]
-    assert f"runs commit {commit[:12]}" in shoal(cluster, behind, "plan")
-
-    (tmp_path / "unrelated").mkdir()
-    unrelated = GitRepository(tmp_path / "unrelated" / STACK)
-    unrelated.commit(compose_file("web", command="other"))
-    assert "This replaces web" in shoal(cluster, unrelated.directory, "plan")
-
-
 def test_a_clones_env_file_is_named_only_if_it_changes_the_stack(
     cluster: VirtualCluster, checkout: GitRepository, tmp_path: Path
 ) -> None:

@@ -13,17 +13,21 @@ from cli.api.errors import CliError, SilentExit
 from cli.commands.compose.containers import TerminalFlags, should_allocate_tty, terminal_options
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
-from cli.escape import echo, escape_control_chars
+from cli.consent import yes_option
+from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.typed import read_options
 from cli.flags.usage import as_usage_error
 from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.stack.build.existing_images import MissingImagePlan
+from cli.stack.checks.finding import Finding
 from cli.stack.checks.registry import DeployMode
 from cli.stack.commit.commit import CommitOptions
 from cli.stack.commit.plan import print_plan_notes
+from cli.stack.commit.request import with_notes
 from cli.stack.confirm.announce import announce_remote_target
+from cli.stack.confirm.confirmation import list_notes
 from cli.stack.current import load_current_project
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
@@ -32,7 +36,7 @@ from cli.stack.run.dependencies import Dependencies
 from cli.stack.run.files import CopiedPath, OneOffFiles
 from cli.stack.run.mounts import RunMounts
 from cli.stack.run.one_off import run_attached_one_off, wait_for_one_off_task
-from cli.stack.run.stale_image import describe_stale_image
+from cli.stack.run.stale_image import check_stale_image
 from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from cli.terminal.attached import AttachOptions
 from common.compose.values import as_key_value_map, as_labels
@@ -65,6 +69,7 @@ class _OneOffFlags(NamedTuple):
     volume: Sequence[str]
     words: Sequence[str]
     workdir: str | None
+    yes: bool
 
 
 @click.command(
@@ -103,6 +108,7 @@ class _OneOffFlags(NamedTuple):
     help="Mount a volume, or a file or directory of this machine",
 )
 @click.option("-w", "--workdir", help="Working directory in the container")
+@yes_option
 @name_argument("SERVICE")
 @click.argument("words", nargs=-1)
 @click.pass_obj
@@ -123,7 +129,7 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     project, node = load_current_project(session, [name]), DeployTargetNode(session.client)
     announce_remote_target(session, "Stack", project.name)
     [name] = project.options.services
-    project = project._replace(keeps_deployed_files=True)
+    project = project._replace(keeps_deployed_files=True, is_confirmed=flags.yes)
     if flags.container_name:
         free_container_name(session.client, flags.container_name)
     one_off = _with_overrides(project, name, flags, streams)
@@ -156,16 +162,20 @@ def _deploy(node: DeployTargetNode, project: ComposeProject, one_off: ComposePro
     }
     images = MissingImagePlan(node, project, rebuild=flags.build, as_run=one_off._replace(only=project.only))
     command = Deploy(node, one_off, images, CommitOptions(one_off=options), mode=DeployMode.ONE_OFF)
+    stale: list[Finding] = []
+
+    def check_image() -> list[Finding]:
+        if not flags.build:
+            stale.extend(check_stale_image(node, one_off, images.reused_images, command.is_behind_service))
+        return stale
+
     if names := [name for name in project.only if name not in one_off.only]:
         dependencies = Dependencies(node, project._replace(only=names), images, command.confirmation)
-        command.confirm(dependencies.check)
+        command.confirm(lambda: [*dependencies.check(), *check_image()])
         dependencies.start()
     else:
-        command.confirm()
-
-    if not flags.build and (warning := describe_stale_image(node, one_off, images.reused_images)):
-        echo(f"WARNING: {escape_control_chars(warning)}", err=True)
-    return command.build_and_commit()
+        command.confirm(check_image)
+    return with_notes(command.build_and_commit(), list_notes(stale))
 
 
 def _with_overrides(project: ComposeProject, name: str, flags: _OneOffFlags, streams: AttachOptions) -> ComposeProject:

@@ -11,6 +11,7 @@ from cli.api.errors import CliError
 from cli.api.node_info import is_development_node
 from cli.api.urls import object_path
 from cli.commands.stack.logs import is_search, print_service_logs
+from cli.consent import yes_option
 from cli.flags.command import ShoalCommand
 from cli.flags.logs import log_options
 from cli.flags.shared import stop_timeout_option
@@ -76,11 +77,13 @@ def _print_replica_logs(
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")
 @stop_timeout_option
+@yes_option
 @_services_argument
 @click.pass_obj
-def stop(session: CliSession, timeout: int | None, names: tuple[str, ...]) -> None:
+def stop(session: CliSession, timeout: int | None, yes: bool, names: tuple[str, ...]) -> None:
     announce_remote_project(session)
-    stop_services_and_wait(session.client, find_services_to_stop(session, names), timeout, is_named=bool(names))
+    services = find_services_to_stop(session, names, "stop", yes=yes)
+    stop_services_and_wait(session.client, services, timeout, is_named=bool(names))
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")

@@ -13,6 +13,7 @@ from cli.compose.committed_files import CommittedFileReader
 from cli.compose.diagnostics import print_compose_warnings, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectFiles
 from cli.compose.render import render_compose_sections
+from cli.consent import yes_option
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import no_progress_option
@@ -80,6 +81,7 @@ _FILES_OPTION = click.option(
     help="When to query the registry to resolve image digests (default always)",
 )
 @click.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the nodes")
+@yes_option
 @stack_argument(required=True)
 @click.pass_obj
 def deploy(
@@ -90,6 +92,7 @@ def deploy(
     quiet: bool,
     resolve_image: str,
     with_registry_auth: bool,
+    yes: bool,
     name: str,
 ) -> None:
     """All changes are applied in a single transaction."""
@@ -118,9 +121,8 @@ def deploy(
         Origin=ProjectFiles.from_paths(compose.directory, _compose_paths(files)).as_origin(),
     )
     options = CommitOptions(body=body, exit_code=1)
-    plan = Deploy(
-        DeployTargetNode(client), ComposeProject(name, compose), ImagePlan(), options, mode=DeployMode.FILES
-    ).run()
+    deployed_project = ComposeProject(name, compose, is_confirmed=yes)
+    plan = Deploy(DeployTargetNode(client), deployed_project, ImagePlan(), options, mode=DeployMode.FILES).run()
     print_plan_notes(plan)
     changed = {step["Name"] for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "keep"}
     services = _report_steps(plan, _stack_services(client, name))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -18,8 +17,8 @@ from cli.session import CliSession
 from cli.show.prompt import is_interactive
 from cli.stack.checkout.variables import fetch_stored_variables, with_stored_files
 from cli.stack.confirm.announce import announce_target
-from cli.stack.confirm.confirmation import Confirmation
-from cli.stack.confirm.target import can_ask_about_target, check_removal_origin, confirm_remote_target
+from cli.stack.confirm.takeover import confirm_takeover
+from cli.stack.confirm.target import can_ask_about_target, confirm_remote_target
 from cli.stack.current import create_selector, select_stack_services
 from cli.stack.down.image_removal import list_project_images, remove_project_images
 from cli.stack.down.teardown import remove_stack, remove_with_dependents
@@ -43,7 +42,12 @@ if TYPE_CHECKING:
 )
 @stop_timeout_option
 @remove_orphans_option
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation")
+@click.option(
+    "-y",
+    "--yes",
+    is_flag=True,
+    help="Do not ask, even if another repository has deployed the services",
+)
 @names_argument("SERVICE", required=False)
 @click.pass_obj
 def down(
@@ -77,7 +81,10 @@ def down(
     selector = create_selector(session, loader)
     selected = select_stack_services(session, options._replace(name=name), names, skip_undeployed=True) if names else []
     selector.check_named(selected)
-    _confirm_files(session, loader, names, remove_orphans=remove_orphans, yes=yes)
+    removed = (
+        selected if names else select_stack_services(session, options._replace(name=name), (), skip_undeployed=True)
+    )
+    confirm_takeover(session.client, name, selector, removed, "remove", yes=yes)
 
     prompt = volumes and session.client.is_remote and is_interactive() and not yes
     _confirm_removal(session, loader, name, names, yes=yes, asks_about_volumes=prompt)
@@ -117,19 +124,6 @@ def down(
             raise
         _report_missing_stack(session, name, volumes=volumes)
     remove_project_images(session.client, name, images)
-
-
-def _confirm_files(
-    session: CliSession, loader: ProjectLoader, names: tuple[str, ...], *, remove_orphans: bool, yes: bool
-) -> None:
-    """Ask once if the stack was deployed from other files."""
-    if not loader.has_files:
-        return
-    services: Collection[str] = names
-    if not names and not remove_orphans and loader.is_named_after_directory:
-        services = sorted(map(str, loader.read_service_names()))
-    findings = check_removal_origin(session.client, loader.find_name(), loader.find_files(), services)
-    Confirmation(yes=yes).confirm(findings)
 
 
 def _confirm_removal(

@@ -28,6 +28,7 @@ from cli.stack.checkout.shared_images import (
 )
 from cli.stack.deployed.deployed_images import Image, fetch_revisions, format_image, read_deployed_image
 from cli.stack.deployed.node import DeployTargetNode
+from common.projectfiles.unfetched import UnfetchedFiles
 
 
 class ChosenImages(NamedTuple):
@@ -79,10 +80,10 @@ class MissingImagePlan(ImagePlan):
         """The images that need no build, by service. Reading it builds nothing."""
         return self._existing.images if self.has_pending_builds else self.chosen.images
 
-    def describe_unfetched(self) -> list[str]:
+    def find_unfetched(self) -> dict[str, UnfetchedFiles]:
         if not self.has_pending_builds:
-            return []
-        return self._inputs.describe_unfetched(sorted(self._builds.keys() - self._existing.images.keys()))
+            return {}
+        return self._inputs.find_unfetched(sorted(self._builds.keys() - self._existing.images.keys()))
 
     def predict(self) -> dict[str, Image]:
         return name_unbuilt_images(self._node, self._project, self._builds) | self._existing.images

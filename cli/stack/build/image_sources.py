@@ -41,6 +41,7 @@ from cli.stack.deployed.deployed_images import DeployedImage, fetch_revisions, r
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.images import UNBUILT_DIGEST, code_input_key
 from common.notation.references import split_image_reference
+from common.projectfiles.unfetched import UnfetchedFiles
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan
@@ -96,8 +97,8 @@ class ChangedImagePlan(ImagePlan):
             return False
         return any(state.needs_build for state in self._selection.states.values())
 
-    def describe_unfetched(self) -> list[str]:
-        return [] if self._flags.no_build else self._selection.describe_unfetched()
+    def find_unfetched(self) -> dict[str, UnfetchedFiles]:
+        return {} if self._flags.no_build else self._selection.find_unfetched()
 
     def predict(self) -> dict[str, tuple[str, str]]:
         if self._flags.no_build:
@@ -196,8 +197,8 @@ class _ImageSelection:
         build = self._records.find_unchanged_build(name)
         return build if build and self._can_skip_build(name, build.inputs) else None
 
-    def describe_unfetched(self) -> list[str]:
-        return self.inputs.describe_unfetched(name for name, state in self.states.items() if state.needs_build)
+    def find_unfetched(self) -> dict[str, UnfetchedFiles]:
+        return self.inputs.find_unfetched(name for name, state in self.states.items() if state.needs_build)
 
     def find_services(self, state: _ImageState) -> list[str]:
         return [name for name in self.states if self.states[name] is state]

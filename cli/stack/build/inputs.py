@@ -21,13 +21,14 @@ from cli.build.context_tree import IMPLIED_DIRECTORY_MODE, ContextTree, scan_con
 from cli.build.directory import BuildContextDirectory
 from cli.build.dockerfile_scan import WHOLE_CONTEXT
 from cli.build.named_contexts import IMAGE_CONTEXT_PREFIX
-from cli.build.unfetched import describe_unfetched_files
+from cli.build.unfetched import find_unfetched_files
 from cli.compose.find import ComposeProject
 from cli.stack.build.checkout_digest import digest_build_inputs
 from cli.stack.build.config import ServiceImageBuild
 from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
 from common.compose.variables import COMMIT_VARIABLE
 from common.fs.file_tree import TreeEntry
+from common.projectfiles.unfetched import UnfetchedFiles
 
 _IMAGE_SETTINGS = ("target", "labels", "buildargs", "platform", "networkmode", "extrahosts", "t")
 
@@ -72,15 +73,15 @@ class BuildInputs:
             self._trees[key] = scan_contexts(directory, sources.contexts, paths)
         return self._trees[key]
 
-    def describe_unfetched(self, names: Iterable[str]) -> list[str]:
-        """Return warnings about the submodules and Git LFS files that these services' builds would lack."""
-        warnings: list[str] = []
+    def find_unfetched(self, names: Iterable[str]) -> dict[str, UnfetchedFiles]:
+        """Return the submodules and Git LFS files that these services' builds would lack."""
+        unfetched = {}
         for name in names:
             sources = self._builds[name].sources
             with suppress(CliError):  # the build reports it
                 if tree := self.scan(name, ContextScope.USED):
-                    warnings += describe_unfetched_files(tree, sources.location, sources.contexts)
-        return [*dict.fromkeys(warnings)]
+                    unfetched[name] = find_unfetched_files(tree, sources.location, sources.contexts)
+        return unfetched
 
     def create_record(self, name: str) -> str:
         return self._compute_record(name, self.uploaded_scopes.get(name))

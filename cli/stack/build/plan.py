@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from cli.stack.deployed.deployed_images import Image
 
 if TYPE_CHECKING:
+    from common.projectfiles.unfetched import UnfetchedFiles
     from common.responses.plans import Plan
 
 
@@ -29,9 +30,9 @@ class ImagePlan:
     def has_pending_builds(self) -> bool:
         return False
 
-    def describe_unfetched(self) -> list[str]:
-        """Return warnings about the files that the pending builds would lack."""
-        return []
+    def find_unfetched(self) -> Mapping[str, UnfetchedFiles]:
+        """Return the files that the pending builds would lack, by service."""
+        return {}
 
     def predict(self) -> Mapping[str, Image]:
         """Return the images for a dry run, without building."""

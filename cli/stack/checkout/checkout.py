@@ -9,6 +9,7 @@ from typing import Any
 
 from cli.compose.find import ComposeProject
 from cli.stack.checkout.command_files import CommandFilesBody, describe_project_files
+from cli.stack.checkout.commit_history import CheckoutCommit
 from cli.stack.checkout.compose_files import ComposeSettings
 from cli.stack.checkout.files import VersionedFiles
 from cli.stack.checkout.git_status import read_checkout_source
@@ -31,6 +32,7 @@ class Checkout:
         self.project = project
         self.identity = CheckoutIdentity(project.files.directory)
         self.commit = project.compose.variables.layers.git.get(COMMIT_VARIABLE, "")
+        self.head = CheckoutCommit(project.compose.directory, self.commit)
         self.files = VersionedFiles(project, self.commit)
         self.settings = ComposeSettings(project.compose)
         self.reads = ValueReads(project, self.files)

@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from cli.compose.find import ComposeProject
 from common.fs.checkout_identity import CheckoutIdentity
 from common.fs.local_git import find_work_tree, query_git
 from common.service_selection import derive_project_id
-from common.text.commits import SHORT_COMMIT_LENGTH
 from common.text.git_addresses import normalize_remote
-
-if TYPE_CHECKING:
-    from common.responses.stacks import SourceJson
 
 
 def identify_project(directory: str, file_names: list[str]) -> dict[str, str]:
@@ -33,10 +28,6 @@ def identify_project(directory: str, file_names: list[str]) -> dict[str, str]:
     return identity
 
 
-def has_commit(directory: str, commit: str) -> bool:
-    return bool(query_git(Path(directory), "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}"))
-
-
 def lacks_commit(project: ComposeProject, head: str, commit: str) -> bool:
     """Return whether `commit` is known not to be in the history of `head`."""
     if not commit or head in ("", commit):
@@ -47,14 +38,3 @@ def lacks_commit(project: ComposeProject, head: str, commit: str) -> bool:
         return common != commit
     # A CI job's clone has no history to compare.
     return query_git(directory, "rev-parse", "--is-shallow-repository") != "true"
-
-
-def describe_missing_commit(project: ComposeProject, head: str, source: SourceJson | None) -> str:
-    """Return a warning if the deployed commit, the RevisionSource `source`, is not in the history of `head`."""
-    if not (source and lacks_commit(project, head, source["Commit"])):
-        return ""
-    commit = source["Commit"]
-    return (
-        f"Stack {project.name} runs commit {commit[:SHORT_COMMIT_LENGTH]} ({source.get('Subject', '')}), which this "
-        "checkout does not include. Unless you want to undo it, run `git pull` first."
-    )

@@ -1,32 +1,92 @@
-"""Reports a checkout that is behind the stack."""
+"""Stops a deploy that would undo the commit that the same project last deployed. The first rule that applies decides.
+
+1. A followed commit passes, and so does a checkout that includes the deployed commit.
+2. An ancestor of the deployed commit stops.
+3. A shallow clone has no history to compare, so it stops only if its commit was made earlier.
+4. The checkout that last deployed can amend or rebase its branch.
+5. A clone with the remote's newer head of the same branch passes, because that branch was force-pushed.
+6. Any other clone stops.
+
+A deploy that changes nothing undoes nothing, and always passes.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from datetime import datetime
+from typing import TYPE_CHECKING
+
 from cli.escape import escape_control_chars
 from cli.stack.checkout.checkout import Checkout
-from cli.stack.checkout.repository import describe_missing_commit
-from cli.stack.checkout.user import deploying_user
 from cli.stack.checks.finding import Finding, Severity
+from cli.stack.checks.takeover import check_takeover
 from cli.stack.deployed.stack import DeployedStack
+from common.text.commits import SHORT_COMMIT_LENGTH
+
+if TYPE_CHECKING:
+    from common.responses.stacks import OwnDeployJson
 
 
 def check_missing_commit(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
-    """Users can amend or leave the commits that they deployed themselves."""
     project = checkout.project
-    if project.is_followed or _is_own_deploy(checkout, stack):
+    if project.is_followed or not checkout.commit or check_takeover(checkout, stack):
         return []
-    warning = describe_missing_commit(project, checkout.commit, stack.summary.get("Source"))
-    if not warning:
+    orphans = stack.removed_orphans
+    deploy = _find_last_deploy(stack, [*(project.only or project.compose["services"]), *orphans])
+    if deploy is None or not _would_undo(checkout, deploy) or not _changes_stack(stack):
         return []
-    if orphans := stack.removed_orphans:
-        warning += f" This deploy removes {', '.join(orphans)}, which that commit may have added."
-    return [Finding(escape_control_chars(warning), Severity.STOP)]
+
+    commit = deploy["Commit"][:SHORT_COMMIT_LENGTH]
+    text = (
+        f"Stack {project.name} was deployed from commit {commit} ({deploy['Subject']}), which this checkout does not "
+        "include, so this deploy would undo it"
+    )
+    if orphans:
+        text += f" and remove {', '.join(orphans)}"
+    text += ". Run `git pull` first. To return to an earlier release, use `shoal rollback`."
+    return [Finding(escape_control_chars(text), Severity.STOP)]
 
 
-def _is_own_deploy(checkout: Checkout, stack: DeployedStack) -> bool:
-    origin = stack.summary.get("Origin") or {}
-    author = stack.summary.get("By") or ""
-    user = deploying_user()
-    if checkout.identity.matches(origin.get("Checkout", "")):
-        return author.rpartition("@")[0] == user.rpartition("@")[0]  # the hostname may have changed
-    return origin.get("Directory") == checkout.project.files.directory and author == user
+def is_behind_service(checkout: Checkout, stack: DeployedStack, service: str) -> bool:
+    """Return whether the checkout's commit is older than the one that last deployed the service."""
+    deploy = _find_last_deploy(stack, [service])
+    head = checkout.head
+    if deploy is None or head.includes(deploy["Commit"]):
+        return False
+    return head.is_ancestor_of(deploy["Commit"], deploy["History"]) or head.is_older_than(deploy["History"])
+
+
+def _find_last_deploy(stack: DeployedStack, services: Collection[str]) -> OwnDeployJson | None:
+    deploys = stack.require_selection().get("OwnDeploys", ())
+    last = next((each for each in deploys if not {*each["Services"]}.isdisjoint(services)), None)
+    return last if last and last["Commit"] else None
+
+
+def _would_undo(checkout: Checkout, deploy: OwnDeployJson) -> bool:
+    head = checkout.head
+    history = deploy["History"]
+    if head.includes(deploy["Commit"]):
+        return False
+    if head.is_ancestor_of(deploy["Commit"], history):
+        return True
+    if head.is_shallow:
+        return head.is_older_than(history)
+    if _is_amended(checkout, deploy):
+        return False
+
+    since = history["CommittedAt"] or datetime.fromisoformat(deploy["At"]).timestamp()  # 0.8.0 records no commit time
+    return not head.has_newer_remote_head(history, since)
+
+
+def _is_amended(checkout: Checkout, deploy: OwnDeployJson) -> bool:
+    if not checkout.identity.matches(deploy["Checkout"]) or checkout.head.is_older_than(deploy["History"]):
+        return False
+    deployed = {*deploy["History"]["Branches"]}
+    current = checkout.head.history["Branches"]
+    return not deployed or not current or not deployed.isdisjoint(current)
+
+
+def _changes_stack(stack: DeployedStack) -> bool:
+    if stack.path_plan and any(delivery.is_changed for delivery in stack.path_plan.deliveries):
+        return True
+    return any(step["Action"] != "keep" for step in stack.planned_steps)

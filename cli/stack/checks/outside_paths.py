@@ -90,7 +90,7 @@ def _advise(project: ComposeProject) -> str:
     sentences = [
         "The cluster stores them unencrypted, and the stack's deploy users can read them. Pass keys as secrets instead."
     ]
-    if project.keeps_deployed_files:  # `compose run` has no --yes, and records no revision
+    if project.keeps_deployed_files:  # `compose run` records no revision, so its --yes holds only once
         command = f"shoal compose create --yes {' '.join(project.only)}"
         sentences.append(f"To accept them for one-off commands, run `{command}` once.")
     return " ".join(sentences)

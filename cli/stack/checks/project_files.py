@@ -15,5 +15,4 @@ def check_project_files(_checkout: Checkout, stack: DeployedStack) -> list[Findi
     return [
         *(Finding(escape_control_chars(text), Severity.NOTE) for text in (*plan.notes, *plan.warnings)),
         *(Finding(escape_control_chars(text), Severity.NOTE, is_repeat=True) for text in plan.reported_notes),
-        *(Finding(escape_control_chars(text), Severity.STOP) for text in plan.blockers),
     ]

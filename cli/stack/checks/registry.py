@@ -13,12 +13,12 @@ from cli.stack.checks.first_deploy_variables import check_defaulted_variables
 from cli.stack.checks.guard.check import check_settings
 from cli.stack.checks.local_secrets import check_local_secrets
 from cli.stack.checks.missing_commit import check_missing_commit
-from cli.stack.checks.origin import check_origin
 from cli.stack.checks.outside_paths import check_outside_paths
 from cli.stack.checks.override_file import check_override_file
 from cli.stack.checks.project_files import check_project_files
 from cli.stack.checks.renamed_directory import check_renamed_directory
 from cli.stack.checks.split_variables import check_split_variables
+from cli.stack.checks.takeover import check_takeover
 from cli.stack.checks.unfetched import check_unfetched_files
 from cli.stack.deployed.stack import DeployedStack
 
@@ -47,13 +47,13 @@ class Check(NamedTuple):
 
 # The findings are reported in this order.
 CHECKS = (
+    Check(check_takeover, DeployMode.UP | DeployMode.WATCH_START, in_previews=True, in_development=False),
     Check(check_settings, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_override_file, DeployMode.UP | DeployMode.WATCH_START | DeployMode.ONE_OFF),
     Check(check_split_variables, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
-    Check(check_origin, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_missing_commit, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_defaulted_variables, DeployMode.UP | DeployMode.WATCH_START),
-    Check(check_unfetched_files, DeployMode.UP | DeployMode.ONE_OFF, in_previews=True),
+    Check(check_unfetched_files, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF, in_previews=True),
     Check(check_renamed_directory, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF),
     Check(check_project_files, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF, in_previews=True),
     Check(check_outside_paths, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF, in_previews=True),

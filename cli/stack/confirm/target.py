@@ -1,24 +1,14 @@
-"""Asks before a command changes a remote stack, or one that was last deployed from other files.
-
-Without this, a bare `shoal up` could silently replace a production stack with the development settings of the same project.
-"""
+"""Asks before a command changes a remote stack that only the current context has selected."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
-from cli.api.client import DaemonClient
-from cli.compose.find import ProjectFiles
 from cli.consent import NOTHING_CHANGED
 from cli.endpoint import connection_variables
 from cli.escape import escape_control_chars
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
-from cli.stack.checks.finding import Finding
-from cli.stack.checks.other_origin import find_other_files
 from cli.stack.confirm.announce import describe_context
 from cli.stack.deployed.node import DeployTargetNode
-from cli.stack.deployed.stack import is_own_development_stack
 from common.composefile.load import MergedComposeFiles
 
 
@@ -37,15 +27,3 @@ def confirm_remote_target(session: CliSession, action: str, compose: MergedCompo
     is_remote = node.is_remote_for(compose) if compose else session.client.is_remote
     if is_remote and not node.is_development:
         confirm(False, escape_control_chars(f"This {action} on {describe_context(session)}."), NOTHING_CHANGED)
-
-
-def check_removal_origin(
-    client: DaemonClient, stack: str, files: ProjectFiles, services: Iterable[str]
-) -> list[Finding]:
-    """Return a finding if the stack was deployed from other files than those that select the `services` for removal."""
-    node = DeployTargetNode(client)
-    deployed = node.fetch_stack_summary(stack)
-    findings = find_other_files(deployed, stack, files, services, "removes")
-    if findings and is_own_development_stack(node, deployed, files.directory):
-        return []
-    return findings

@@ -19,6 +19,7 @@ from common.composefile.normalize import LocalNode
 
 if TYPE_CHECKING:
     from common.projectfiles.mounts import ProjectPathPlan
+    from common.projectfiles.unfetched import UnfetchedFiles
     from common.responses.plans import Step
     from common.responses.stacks import SelectionJson, StackDetailJson, StackSummaryJson
 
@@ -27,7 +28,7 @@ class Forecast(NamedTuple):
     """Predicts the later steps of a deploy: those of its plan, and the files that its builds would lack."""
 
     list_steps: Callable[[], list[Step]] = list
-    describe_unfetched: Callable[[], list[str]] = list
+    find_unfetched: Callable[[], Mapping[str, UnfetchedFiles]] = dict
     predict_platforms: Callable[[], Mapping[str, str]] = dict
 
 
@@ -85,6 +86,10 @@ class DeployedStack:
         label = f"{STACK_LABEL}={self.name}"
         services: list[Service] = self._node.client.get("/services", filters={"label": [label]})
         return services
+
+    @property
+    def service_keys(self) -> set[str]:
+        return {*map(compose_service_name, self.services)}
 
     def require_selection(self) -> SelectionJson:
         """Return how the managers classify the services that the files lack. Raises CliError if some are too old for that."""
@@ -179,6 +184,6 @@ class DeployedStack:
         return self._forecast.predict_platforms()
 
     @cached_property
-    def unfetched_build_inputs(self) -> list[str]:
-        """The submodules and Git LFS files that the images which the stack lacks would be built without."""
-        return self._forecast.describe_unfetched()
+    def unfetched_build_inputs(self) -> Mapping[str, UnfetchedFiles]:
+        """The submodules and Git LFS files that the images which the stack lacks would be built without, by service."""
+        return self._forecast.find_unfetched()

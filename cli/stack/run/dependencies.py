@@ -35,7 +35,7 @@ class Dependencies:
     def check(self) -> list[Finding]:
         """Return the findings for the services that change whatever the pending builds produce."""
         self._select(ChosenImages({}, {}) if self._images.has_pending_builds else self._images.chosen)
-        return self._deploy.check() if self._deploy else []
+        return [*self._deploy.check(), *self._deploy.fetch_stops()] if self._deploy else []
 
     def start(self) -> None:
         """Call it after the findings of `check` are confirmed. It runs the pending builds."""

@@ -1,4 +1,7 @@
-"""The endpoint that tells a client which services its compose files cover. This is an extension to the Docker API."""
+"""The endpoint that tells a client which services its compose files cover, and where they were deployed from.
+
+This is an extension to the Docker API.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +10,16 @@ from contextlib import suppress
 from aiohttp import web
 
 from common.api import http
+from common.api.response_values import struct_json, timestamp_json
 from common.auth import caller
 from common.compose.names import check_stack_name
 from common.errors import Unavailable
-from common.model.stack import CommandFiles
-from common.responses.stacks import SelectionJson
+from common.model.stack import CommandFiles, ProjectDeploy, ProjectIdentity, RevisionSource
+from common.responses.stacks import CommitHistoryJson, ForeignDeployJson, OwnDeployJson, SelectionJson
 from common.service_selection import FOLLOWED_DIRECTORY, SELECTION_FEATURE, SELECTION_RELEASE
 from manager.api.base import Endpoints
+from manager.stacks.checkouts.project_deploys import list_foreign_deploys, list_own_deploys
+from manager.stacks.checkouts.unfetched_files import read_unfetched_files
 from manager.stacks.selection.coverage import find_needed_services, select_by_files
 from manager.state.cluster_version import check_cluster_version
 from manager.validation import confinement
@@ -35,9 +41,37 @@ class SelectionApi(Endpoints):
         if files.project.directory != FOLLOWED_DIRECTORY:  # a commit always deploys through the manager that builds it
             check_cluster_version(view, SELECTION_RELEASE, SELECTION_FEATURE, only_managers=True)
         selection = select_by_files(view, name, files, self._context.vault)
+        project = files.project
         response: SelectionJson = {
             "Orphans": sorted(selection.orphans),
             "Others": sorted(selection.others),
             "Needed": sorted(find_needed_services(view, name, selection.others)),
+            "OwnDeploys": [*map(_describe_own_deploy, list_own_deploys(view, name, project))],
+            "ForeignDeploys": [
+                _describe_foreign_deploy(each, project) for each in list_foreign_deploys(view, name, project)
+            ],
+            "UnfetchedFiles": read_unfetched_files(view, name),
         }
         return http.json_response(response)
+
+
+def _describe_own_deploy(deploy: ProjectDeploy) -> OwnDeployJson:
+    source = deploy.source or RevisionSource(commit="")
+    return {
+        "Services": deploy.services,
+        "Commit": source.commit,
+        "Subject": source.subject,
+        "History": struct_json(deploy.history, CommitHistoryJson),
+        "Checkout": deploy.project.checkout,
+        "At": timestamp_json(deploy.at),
+    }
+
+
+def _describe_foreign_deploy(deploy: ProjectDeploy, own: ProjectIdentity) -> ForeignDeployJson:
+    return {
+        "Services": deploy.services,
+        "Repository": deploy.project.repository,
+        "IsSameRepository": deploy.project.repository == own.repository,
+        "Path": deploy.project.path,
+        "Files": deploy.files,
+    }

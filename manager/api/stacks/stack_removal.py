@@ -19,6 +19,7 @@ from manager.api.base import Endpoints
 from manager.stacks.checkouts.former_sources import record_service_removal, record_stack_removal
 from manager.stacks.deploys.footprints import with_removed_footprints
 from manager.stacks.plans.plan import DeployPlanStep
+from manager.stacks.removal.former_deploys import with_former_deploys
 from manager.stacks.removal.request import StackRemovalRequest
 from manager.stacks.removal.service_removal import plan_service_removal
 from manager.stacks.removal.teardown import (
@@ -110,6 +111,7 @@ class StackRemovalApi(Endpoints):
             records = record_service_removal(view, stack, self._context.vault, removed)
         records = [*with_unselected_services(view, stack, records, removed, _list_selected_names(view, stack, body))]
         records = [*with_removed_footprints(view, stack, records, removed, forgets=body.volumes)]
+        records = [*with_former_deploys(view, stack, records, removed, removes_volumes=body.volumes)]
         return [*changes, *records], response
 
 

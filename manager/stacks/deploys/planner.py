@@ -18,7 +18,9 @@ from common.model import PinnedImage, Revision, Service, ServiceSpec, Stack, Sta
 from common.one_off import ONE_OFF_LABEL
 from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.tasks.reaper import service_removal_changes
+from manager.stacks.checkouts.project_deploys import record_project_deploy
 from manager.stacks.checkouts.project_directories import record_project_directory
+from manager.stacks.checkouts.unfetched_files import record_unfetched_files
 from manager.stacks.deploys.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.deploys.mounted_files import find_file_object, plan_mounted_file, with_file_id
 from manager.stacks.deploys.partial_deploy import (
@@ -171,6 +173,8 @@ def plan_deploy(
     revised = record_selection(
         planner.planned_view, before, revised, requested, staying.others, vault, is_from_history=is_from_history
     )
+    revised = record_project_deploy(view, revised, requested, restored, is_from_history=is_from_history)
+    revised = record_unfetched_files(view, revised, requested.unfetched_files)
     revised = start_progress(planner.planned_view, before, revised, planner.steps, {*skipped, *skipped_jobs})
     delivering = () if keeps_release else prepared.services.values()
     revised = with_deployed_files(view, planner.planned_view, revised, delivering, restored)

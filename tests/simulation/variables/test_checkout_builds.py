@@ -33,7 +33,7 @@ def deployed(checkout: Checkout, name: str) -> int:
 
 def run(checkout: Checkout) -> tuple[int, int]:
     """Run a command, and return its release and that of the migration."""
-    checkout.shoal("compose run --detach web")
+    checkout.shoal("compose run --detach --yes web")  # the checkout may have edits that the image lacks
     [job] = [each for each in checkout.cluster.get("/services") if ONE_OFF_LABEL in each["Spec"]["Labels"]]
     return int(job["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"][-1]), deployed(checkout, "migrate")
 
@@ -170,42 +170,47 @@ def test_commit_alone_does_not_change_the_files_of_a_build(laptop: Checkout, set
     assert run(laptop) == (2, 2)
 
 
-STALE = "this checkout differs from the image that web runs"
+STALE = "The image of web lacks this checkout's changes"
 
 
-def test_run_warns_until_the_image_has_the_code_of_the_checkout(laptop: Checkout, clone: Checkout) -> None:
+def test_run_stops_until_the_image_has_the_code_of_the_checkout(laptop: Checkout, clone: Checkout) -> None:
     check_out(clone, 1)
     assert STALE not in clone.shoal("compose run --detach web")
 
     check_out(laptop, 2)
-    assert STALE in laptop.shoal("compose run --detach web")
+    assert STALE in laptop.shoal("compose run --detach web", 1)
     assert STALE not in laptop.shoal("compose run --detach --build web")
     assert STALE not in laptop.shoal("compose run --detach web")
     check_out(laptop, 3)
-    assert STALE in laptop.shoal("compose run --detach --no-deps web")
+    assert STALE in laptop.shoal("compose run --detach --no-deps web", 1)
 
 
-def test_run_warns_about_the_image_that_replaces_a_rolled_back_one(laptop: Checkout) -> None:
+def test_run_only_notes_the_image_that_replaces_a_rolled_back_one(laptop: Checkout) -> None:
     check_out(laptop, 2)
     laptop.shoal("up --wait")
     laptop.shoal("rollback")
-    assert STALE in laptop.shoal("compose run --detach --no-deps web")
+    assert "this checkout differs from the image" in laptop.shoal("compose run --detach --no-deps web")
+
+    laptop.shoal("up --wait")
+    check_out(laptop, 3)
+    assert STALE in laptop.shoal("compose run --detach --no-deps web", 1)
 
 
-def test_run_warns_about_an_image_that_another_service_builds(laptop: Checkout) -> None:
+def test_run_stops_for_an_image_that_another_service_builds(laptop: Checkout) -> None:
     services = "services: {api: {build: ., image: api}, web: {image: api}}"
     laptop.write({"compose.yaml": services})
     laptop.shoal("up --wait --build --remove-orphans")
     assert STALE not in laptop.shoal("compose run --detach web")
     laptop.write({"Dockerfile": "FROM scratch\nLABEL image=2\n"})
-    assert STALE in laptop.shoal("compose run --detach web")
+    assert STALE in laptop.shoal("compose run --detach web", 1)
 
 
-def test_run_warns_about_a_published_image_after_a_change_to_its_code(laptop: Checkout) -> None:
+def test_run_stops_for_a_published_image_after_a_change_to_its_code(laptop: Checkout) -> None:
     laptop.write({"compose.yaml": "services: {web: {build: ., image: 'app:1'}}"})
     laptop.shoal("up --wait --remove-orphans")
     assert STALE not in laptop.shoal("compose run --detach web")
     laptop.write({"Dockerfile": "FROM scratch\nLABEL image=2\n"})
-    output = laptop.shoal("compose run --detach web")
+    assert STALE in laptop.shoal("compose run --detach web", 1)
+    output = laptop.shoal("compose run --detach --yes web")
     assert STALE in output
     assert laptop.container(output.split()[-1].removeprefix("shop_"))["Image"] == laptop.container()["Image"]

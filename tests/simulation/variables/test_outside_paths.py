@@ -98,14 +98,17 @@ def test_one_off_command_names_the_way_to_accept_the_path(strict: Checkout, keys
     assert UPLOAD not in strict.shoal("compose run -d tool")
 
 
-def test_without_the_setting_a_terminal_is_asked_and_a_script_is_advised(laptop: Checkout, keys: Path) -> None:
+@pytest.mark.parametrize("command", ["up --wait", "compose run -d web"])
+def test_only_the_flag_passes_although_the_stack_is_not_strict(laptop: Checkout, keys: Path, command: str) -> None:
     fill(keys)
     mount(laptop, "~/.aws:/keys:ro")
-    with patch("cli.stack.confirm.confirmation.is_interactive", return_value=True), patch("builtins.input", decline):
-        assert "Sending" not in laptop.shoal("up --wait", 1)
+    laptop.shoal("stack strict off shop")
+    with patch("cli.consent.is_interactive", return_value=True), patch("builtins.input", decline):
+        assert "Sending" not in laptop.shoal(command, 1)
+    assert UPLOAD in laptop.shoal(command, 1)
 
-    output = laptop.shoal("up --wait")
-    assert output.index(UPLOAD) < output.index(ADVICE) < output.index("Sending")
+    flagged = command.replace(" -", " --yes -", 1)
+    assert "Sending" in laptop.shoal(flagged)
 
 
 @pytest.mark.parametrize("removal", ["down", "down -v", "down web"])

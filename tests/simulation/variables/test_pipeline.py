@@ -8,6 +8,7 @@ import pytest
 
 from cli.api.client import DaemonClient
 from cli.stack import pipeline
+from tests.harness.git_repository import GitRepository
 from tests.simulation.sequences.builder import SimulatedBuilder
 from tests.simulation.sequences.target import DURING_BUILD, Disturbance, Result
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
@@ -15,12 +16,17 @@ from tests.simulation.variables.checkout import STACK_PATH, Checkout
 pytestmark = pytest.mark.long
 
 UP = "up --no-start"
-OTHER_FILES = "was last deployed from"
+TAKEOVER = "belongs to another project"
 
 
 def write(checkout: Checkout, release: int = 1, web: str = "", rest: str = "") -> None:
     dockerfile = f"FROM scratch\nLABEL image={release}\n"
     checkout.write({"compose.yaml": f"services: {{web: {{build: ., {web}}}}}\n{rest}", "Dockerfile": dockerfile})
+
+
+def separate_repositories(*checkouts: Checkout) -> None:
+    for checkout in checkouts:
+        GitRepository(checkout.directory).git("remote", "add", "origin", f"https://git.test/{checkout.directory.name}")
 
 
 def overtake(slow: Checkout, action: Callable[[], object], command: str = UP) -> Result:
@@ -68,25 +74,27 @@ def test_all_findings_share_one_question_before_the_build(
     terminal = Terminal(monkeypatch, "y")
     clone.shoal(command)
     assert terminal.events == ["question", "build"]
-    for text in (OTHER_FILES, "would replace secrets.key", "publishes PostgreSQL", "publishes MySQL"):
+    for text in ("would replace secrets.key", "publishes PostgreSQL", "publishes MySQL"):
         assert text in terminal.questions[0]
 
 
 def test_first_deploy_notices_another_first_deploy(
     laptop: Checkout, clone: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    separate_repositories(laptop, clone)
     write(laptop, 1)
     write(clone, 2)
     terminal = Terminal(monkeypatch, "n")
     assert overtake(laptop, lambda: clone.shoal(UP)).code == 1
     assert terminal.events == ["build", "build", "question"]
-    assert OTHER_FILES in terminal.questions[0]
+    assert TAKEOVER in terminal.questions[0]
     assert release(laptop) == "2"
 
 
 def test_overtaken_deploy_neither_builds_nor_asks_again(
     laptop: Checkout, clone: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    separate_repositories(laptop, clone)
     write(clone, 1)
     clone.shoal(UP)
     write(laptop, 2)
@@ -98,12 +106,13 @@ def test_overtaken_deploy_neither_builds_nor_asks_again(
 
 
 def test_stack_that_was_removed_and_deployed_again_is_another_revision(laptop: Checkout, clone: Checkout) -> None:
+    separate_repositories(laptop, clone)
     write(laptop, 1)
     laptop.shoal(UP)
     write(laptop, 2)
     write(clone, 3)
     result = overtake(laptop, lambda: (laptop.shoal("down"), clone.shoal(UP)))
-    assert (result.code, result.output.count(OTHER_FILES)) == (0, 1)
+    assert (result.code, result.output.count(TAKEOVER)) == (1, 1)
 
 
 def test_overtaken_deploy_sends_the_files_that_it_first_read(laptop: Checkout) -> None:

@@ -9,7 +9,7 @@ from msgspec import inspect
 
 from common.model.account import ClusterCredentials
 from common.model.receiver import Alert, Receiver
-from common.model.stack import GitOpsSource, ProjectOrigin, Revision, RevisionSource
+from common.model.stack import CommitHistory, GitOpsSource, ProjectOrigin, Revision, RevisionSource
 from common.model.user import User
 from common.net.store_api import StoreLocation
 from common.protocol import checkup, compose_import_api, node_data, registry_api, slot_pins, users_api
@@ -52,6 +52,7 @@ STRUCTS = {
     services.RepinJson: slot_pins.RepinResult,
     stacks.ExampleVariableJson: ExampleVariable,
     stacks.FoundDockerfileJson: FoundDockerfile,
+    stacks.CommitHistoryJson: CommitHistory,
     stacks.GitOpsSourceJson: GitOpsSource,
     stacks.OriginJson: ProjectOrigin,
     stacks.ProjectVariableJson: ProjectVariable,

@@ -163,31 +163,27 @@ def test_a_clone_without_its_submodule_is_refused(volume, tmp_path, location):
 
 
 @pytest.mark.parametrize("options", [(), SHALLOW])
-def test_only_a_new_submodule_that_is_not_initialized_stops_a_script(volume, tmp_path, options):
+def test_an_uninitialized_submodule_is_new_until_it_is_deployed(volume, tmp_path, options):
     volume.up()
     record_source(volume)
     add_submodule(volume, tmp_path, "app/theme")
     volume.clone(*options)
     volume.up()
-    assert "empty directories: ./app/theme" in volume.blockers[0]
+    assert (volume.unfetched.submodules, volume.unfetched.is_new) == (["./app/theme"], True)
 
     write_files(volume.checkout, {"main": "2"})
     volume.up()
-    assert not volume.blockers
-    assert "empty directories: ./app/theme" in volume.warnings
+    assert (volume.unfetched.submodules, volume.unfetched.is_new) == (["./app/theme"], False)
 
 
-@pytest.mark.parametrize("is_new", [True, False])
-def test_a_newly_mounted_submodule_stops_a_script_unless_the_deployed_commit_had_it(volume, tmp_path, is_new):
+def test_a_newly_mounted_submodule_that_is_not_initialized_is_new(volume, tmp_path):
     volume.paths = volume.paths._replace(volumes=[])
     record_source(volume)
     volume.git("rm", "-r", "app")
     add_submodule(volume, tmp_path, "app")
-    if not is_new:
-        record_source(volume)
     volume.clone()
     volume.up()
-    assert bool(volume.blockers) == is_new
+    assert (volume.unfetched.submodules, volume.unfetched.is_new) == (["./app"], True)
 
 
 def test_the_first_deploy_after_an_upgrade_deletes_only_what_git_has(volume):
@@ -444,13 +440,12 @@ def test_rebuilt_read_only_directory_loses_the_files_from_before_an_upgrade(volu
     assert volume.files() == {"main": "1", "dist/new": "1"}
 
 
-def test_lfs_pointer_is_reported_without_stopping_a_script(volume):
+def test_lfs_pointer_is_reported(volume):
     write_files(
         volume.checkout, {"logo": f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 9\n"}
     )
     volume.up()
-    assert "LFS pointers: ./app/logo" in volume.warnings
-    assert not volume.blockers
+    assert volume.unfetched.pointers == ["./app/logo"]
 
 
 def test_a_deploy_reports_that_a_deleted_file_stays_mounted(volume):

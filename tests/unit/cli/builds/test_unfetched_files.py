@@ -1,4 +1,4 @@
-"""Tests the warnings about submodules and Git LFS files that a build would lack."""
+"""Tests the search for submodules and Git LFS files that a build would lack."""
 
 import subprocess
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 from cli.build.context_tree import scan_contexts
 from cli.build.directory import BuildContextDirectory
 from cli.build.dockerfile_scan import WHOLE_CONTEXT
-from cli.build.unfetched import describe_unfetched_files
+from cli.build.unfetched import find_unfetched_files
 from tests.harness.git_repository import GitRepository
 
 POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 12345\n"
@@ -17,9 +17,9 @@ POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\ns
 @pytest.mark.parametrize(
     ("ignored", "copied", "expected"),
     [
-        ("", WHOLE_CONTEXT, ["directories: theme.", "files: logo.png."]),
+        ("", WHOLE_CONTEXT, ["theme", "logo.png"]),
         ("theme\n*.png", WHOLE_CONTEXT, []),
-        ("", "logo.png", ["files: logo.png."]),
+        ("", "logo.png", ["logo.png"]),
         ("", "empty", []),
     ],
 )
@@ -35,5 +35,4 @@ def test_only_files_that_the_build_reads_are_reported(
     (root / "empty").mkdir()
 
     tree = scan_contexts(BuildContextDirectory(str(root)), {}, [copied])
-    for warning, text in zip(describe_unfetched_files(tree, str(root), {}), expected, strict=True):
-        assert text in warning
+    assert find_unfetched_files(tree, str(root), {}).names == expected

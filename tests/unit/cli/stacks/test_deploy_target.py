@@ -1,4 +1,4 @@
-"""Tests that `up`, `plan` and `down` name their target, notice other files, and send the files that the daemon cannot see."""
+"""Tests that `up`, `plan` and `down` name their target, and send the files that the daemon cannot see."""
 
 import json
 import os
@@ -12,7 +12,6 @@ import pytest
 from cli.api.errors import CliError
 from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
 from cli.main import run_command_line
-from cli.stack.confirm import confirmation, target
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 from common.projectfiles.deployed import DeployedPaths
 from common.protocol.project_files_api import FIND_DIRECTORIES_PATH
@@ -67,23 +66,15 @@ def test_first_line_names_context_stack_and_files(project: Path, run: Run, comma
 
 @pytest.mark.parametrize("command", ["up -d", "down"])
 @pytest.mark.parametrize("difference", [{"Directory": "/elsewhere"}, {"Files": ["compose.yaml", "production.yaml"]}])
-def test_other_files_prompt_a_terminal_and_warn_a_script(
+def test_other_files_neither_ask_nor_warn(
     project: Path, run: Run, monkeypatch: pytest.MonkeyPatch, command: str, difference: dict[str, Any]
 ) -> None:
     origin = {"Directory": str(project), "Files": ["compose.yaml", ".env"], **difference}
-
-    def changes_stack(command: str) -> bool:
-        _, _, err, requests = run(command, origin)
-        changed = any(line.startswith(("POST", "DELETE")) and "dry-run" not in line for line in requests)
-        assert ("WARNING: Stack shop was last deployed from" if changed else "Nothing was changed") in err
-        return changed
-
-    assert changes_stack(command)
-    monkeypatch.setattr(target, "is_interactive", lambda: True)
-    monkeypatch.setattr(confirmation, "is_interactive", lambda: True)
-    monkeypatch.setattr("builtins.input", lambda _: "n")
-    assert not changes_stack(command)
-    assert changes_stack(f"{command} --yes")
+    monkeypatch.setattr("cli.consent.is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", pytest.fail)
+    _, _, err, requests = run(command, origin)
+    assert any(line.startswith(("POST", "DELETE")) and not line.endswith("/selection") for line in requests)
+    assert "deployed from" not in err
 
 
 @pytest.mark.parametrize("source", ["./app.conf", "{project}/app.conf"])

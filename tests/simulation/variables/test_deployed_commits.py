@@ -1,0 +1,283 @@
+"""Tests the stops for an older commit, for another repository and for unfetched files, with real clones."""
+
+import itertools
+import subprocess
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Stack, StackVariables
+from manager.store.base import PutObject
+from tests.harness.git_repository import GitRepository
+from tests.simulation.variables.checkout import Checkout
+
+pytestmark = pytest.mark.long
+
+UP = "up -d"
+UNDO = "would undo it"
+TAKEOVER = "belongs to another project"
+POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 12345\n"
+SHALLOW = ("--depth=1",)
+
+
+class Clone(Checkout):
+    def git(self, *arguments: str) -> str:
+        identity = ("-c", "user.name=n", "-c", "user.email=e@x")
+        command = ["git", "-C", str(self.directory), *identity, *arguments]
+        return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+
+    def deploy_quietly(self) -> None:
+        output = self.shoal(UP)
+        assert "WARNING" not in output
+        assert "last deployed" not in output
+
+
+class Remote:
+    """Holds a repository whose commits are each a minute later than the last one."""
+
+    def __init__(self, laptop: Checkout, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._cluster = laptop.cluster
+        self._root = root
+        self._monkeypatch = monkeypatch
+        self._numbers = itertools.count(1)
+        root.mkdir()
+        self.repository = GitRepository(root / "origin")
+
+    def tick(self) -> None:
+        self._monkeypatch.setenv("GIT_COMMITTER_DATE", f"{1_700_000_000 + 60 * next(self._numbers)} +0000")
+
+    def commit(self, files: dict[str, str]) -> None:
+        self.tick()
+        self.repository.commit(files)
+
+    def release(self, version: str, rest: str = "") -> None:
+        web = f"web: {{image: app, environment: [V={version}], volumes: ['data:/data']}}"
+        self.commit({"compose.yaml": f"name: shop\nservices: {{{web}, {rest}}}\nvolumes: {{data: {{}}}}"})
+
+    def clone(self, *options: str) -> Clone:
+        clone = Clone(self._cluster, self._root / f"clone{next(self._numbers)}")
+        clone.git("clone", "-q", *options, f"file://{self.repository.directory}", ".")
+        return clone
+
+
+@pytest.fixture
+def remote(laptop: Checkout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Remote:
+    remote = Remote(laptop, tmp_path / "shop", monkeypatch)
+    remote.release("1")
+    return remote
+
+
+@pytest.fixture
+def blog(laptop: Checkout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Remote:
+    remote = Remote(laptop, tmp_path / "blog", monkeypatch)
+    remote.release("blog")
+    return remote
+
+
+@pytest.mark.parametrize("options", [(), SHALLOW])
+@pytest.mark.parametrize("distance", [1, 3])
+def test_older_clone_stops(remote: Remote, options: tuple[str, ...], distance: int) -> None:
+    older = remote.clone(*options)
+    for number in range(distance):
+        remote.release(f"2.{number}", "worker: {image: app}")
+    remote.clone(*options).deploy_quietly()
+
+    assert f"{UNDO} and remove worker" in older.shoal(UP, 1)
+    assert older.revision() == 1
+    older.shoal(f"{UP} --yes")
+    older.deploy_quietly()
+    assert older.environment() == {"V": "1"}
+
+
+@pytest.mark.parametrize("options", [(), SHALLOW])
+def test_later_commits_reverts_and_force_pushes_pass(remote: Remote, options: tuple[str, ...]) -> None:
+    remote.clone(*options).deploy_quietly()
+    remote.release("2")
+    remote.release("3")
+    remote.clone(*options).deploy_quietly()
+
+    remote.tick()
+    remote.repository.git("revert", "--no-edit", "HEAD")
+    remote.clone(*options).deploy_quietly()
+
+    remote.repository.git("reset", "--hard", "HEAD~2")
+    remote.release("4")
+    detached = remote.clone(*options)
+    detached.git("checkout", "--detach")
+    detached.deploy_quietly()
+    assert detached.environment() == {"V": "4"}
+
+
+def test_own_checkout_can_amend_but_not_go_back(remote: Remote) -> None:
+    remote.release("2")
+    laptop = remote.clone()
+    laptop.deploy_quietly()
+    laptop.write({"compose.yaml": "services: {web: {image: other, volumes: ['data:/data']}}\nvolumes: {data: {}}"})
+    remote.tick()
+    laptop.git("commit", "-a", "--amend", "--no-edit")
+    laptop.deploy_quietly()
+
+    laptop.git("checkout", "HEAD~1")
+    assert UNDO in laptop.shoal(UP, 1)
+
+
+def test_newer_commit_of_a_stale_clone_or_another_branch_stops(remote: Remote) -> None:
+    stale = remote.clone()
+    remote.release("2")
+    remote.clone().deploy_quietly()
+    remote.tick()
+    stale.git("commit", "--allow-empty", "-m", "local")
+    assert UNDO in stale.shoal(UP, 1)
+
+    remote.repository.git("checkout", "-b", "feature", "HEAD~1")
+    remote.release("feature")
+    assert UNDO in remote.clone().shoal(UP, 1)
+
+
+def test_older_commit_that_changes_nothing_passes(remote: Remote) -> None:
+    older = remote.clone()
+    remote.commit({"README": "text"})
+    remote.clone().deploy_quietly()
+    older.deploy_quietly()
+
+
+@pytest.mark.parametrize("version", ["2", "crash"])
+def test_commit_that_the_stack_has_returned_to_passes(remote: Remote, version: str) -> None:
+    older = remote.clone()
+    older.shoal("up --wait")
+    remote.release(version)
+    newer = remote.clone()
+    newer.shoal("up --wait", 1 if version == "crash" else 0)
+    if version != "crash":
+        newer.shoal("rollback")
+    assert UNDO not in older.shoal(f"{UP} --force-recreate")
+
+
+def test_revision_of_an_earlier_release_is_compared_by_ancestry(remote: Remote) -> None:
+    remote.release("2")
+    laptop = remote.clone()
+    laptop.deploy_quietly()
+    (stack,) = laptop.cluster.world.view.all(Stack)
+    revisions = [replace(revision, project_deploys=[]) for revision in stack.revisions]
+    laptop.cluster.world.commit(PutObject(replace(stack, revisions=revisions, file_sets=[])))
+
+    teammate = remote.clone()
+    teammate.git("checkout", "HEAD~1")
+    assert UNDO in teammate.shoal(UP, 1)
+
+
+def test_two_repositories_with_their_own_services_share_a_stack(remote: Remote, blog: Remote) -> None:
+    shop = remote.clone()
+    shop.deploy_quietly()
+    blog.commit({"compose.yaml": "name: shop\nservices: {grafana: {image: app}}"})
+    monitoring = blog.clone()
+    monitoring.deploy_quietly()
+    remote.release("2")
+    remote.clone().deploy_quietly()
+    monitoring.shoal("down")
+    assert UNDO in shop.shoal(UP, 1)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [UP, "down -v", "down web", "compose stop", "compose kill web", "compose kill -s HUP", "compose rm -fs"],
+)
+def test_another_repository_needs_the_flag(remote: Remote, blog: Remote, command: str) -> None:
+    shop = remote.clone()
+    shop.shoal("up --wait")
+    shop.shoal("stack strict off shop")
+    before = shop.service()
+    other = blog.clone()
+    output = other.shoal(command, 1)
+    assert TAKEOVER in output
+    assert "git pull" not in output
+    assert shop.service() == before
+    if "HUP" not in command:  # the simulation has no containers to signal
+        assert TAKEOVER in other.shoal(f"{command} --yes")
+
+
+def test_takeover_is_confirmed_once(remote: Remote, blog: Remote) -> None:
+    remote.clone().deploy_quietly()
+    blog.clone().shoal(f"{UP} --yes")
+    blog.release("2")
+    blog.clone().deploy_quietly()
+    assert TAKEOVER in remote.clone().shoal(UP, 1)
+
+
+def test_data_stays_protected_until_it_is_removed(remote: Remote, blog: Remote) -> None:
+    older = remote.clone()
+    remote.release("2")
+    shop = remote.clone()
+    shop.shoal("up --wait")
+    shop.shoal("down")
+    assert TAKEOVER in blog.clone().shoal(UP, 1)
+    assert UNDO in older.shoal(UP, 1)
+
+    shop.deploy_quietly()
+    shop.shoal("down -v")
+    assert not shop.cluster.world.view.count(StackVariables)
+    blog.clone().deploy_quietly()
+
+
+def test_unknown_origin_new_remote_and_local_clone_are_not_another_repository(remote: Remote, tmp_path: Path) -> None:
+    laptop = remote.clone()
+    laptop.git("remote", "remove", "origin")
+    laptop.deploy_quietly()
+    remote.release("2")
+    teammate = remote.clone()
+    teammate.deploy_quietly()
+
+    local = Clone(laptop.cluster, tmp_path / "local")
+    local.git("clone", "-q", str(teammate.directory), ".")
+    local.deploy_quietly()
+    teammate.shoal("down")
+
+
+def test_directories_of_one_repository_clash_only_while_both_have_the_project(remote: Remote) -> None:
+    remote.commit({f"{name}/shop/compose.yaml": f"services: {{web: {{image: {name}}}}}" for name in ("one", "two")})
+    clone = remote.clone()
+    root = clone.directory
+    clone.directory = root / "one/shop"
+    clone.deploy_quietly()
+    clone.directory = root / "two/shop"
+    assert TAKEOVER in clone.shoal(UP, 1)
+    (root / "one/shop/compose.yaml").unlink()
+    clone.deploy_quietly()
+
+
+def write_build(checkout: Checkout, release: int, **files: str) -> None:
+    dockerfile = f"FROM scratch\nCOPY . /\nLABEL image={release}\n"
+    checkout.write({"compose.yaml": "services: {web: {build: .}}", "Dockerfile": dockerfile, **files})
+
+
+def test_only_a_new_pointer_stops_a_build(laptop: Checkout, clone: Checkout) -> None:
+    write_build(laptop, 1, logo="picture", fixture=POINTER)
+    assert "LFS pointers: fixture." in laptop.shoal(UP, 1)
+    laptop.shoal(f"{UP} --yes")
+    write_build(laptop, 2)
+    assert "LFS" not in laptop.shoal(UP)
+    laptop.shoal("down")
+    write_build(laptop, 3)
+    assert "LFS" not in laptop.shoal(UP)
+
+    write_build(clone, 4, logo=POINTER, fixture=POINTER)
+    assert "LFS pointers: logo." in clone.shoal(UP, 1)
+
+
+def test_build_without_a_record_may_have_had_the_pointer(laptop: Checkout) -> None:
+    write_build(laptop, 1, fixture=POINTER)
+    laptop.shoal(f"{UP} --yes")
+    (stack,) = laptop.cluster.world.view.all(Stack)
+    laptop.cluster.world.commit(PutObject(replace(stack, unfetched_files={})))
+    write_build(laptop, 2)
+    assert "LFS" not in laptop.shoal(UP)
+
+
+def test_run_from_an_older_clone_uses_the_deployed_image(remote: Remote) -> None:
+    compose = "name: shop\nservices: {web: {build: .}}"
+    remote.commit({"compose.yaml": compose, "Dockerfile": "FROM scratch\nLABEL image=1\n"})
+    older = remote.clone()
+    remote.commit({"Dockerfile": "FROM scratch\nLABEL image=2\n"})
+    remote.clone().shoal("up --wait")
+    assert "this checkout differs from the image" in older.shoal("compose run --detach web")
