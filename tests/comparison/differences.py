@@ -519,7 +519,7 @@ DIFFERENCES = (
         other_files_need_confirmation,
         ("refusal",),
         "checkouts.md",
-        "`up` asks on a terminal, or stops a script and names the fix",
+        "`up` stops and names the fix",
     ),
     Difference(
         former_mount_is_not_inherited,

@@ -40,6 +40,7 @@ def test_bare_vms_become_a_cluster_that_survives_a_reboot_and_an_upgrade(tmp_pat
 
         manager, worker = vms
         (laptop.directory / "compose.override.yaml").write_text(WRITER_COMPOSE_FILE)
+        (laptop.directory / ".env").write_text("COMPOSE_FILE=compose.yaml:compose.override.yaml")
         laptop.shoal("node", "update", "--label-add", "database=yes", worker.name)
         servers.deploy_web_service()
         laptop.shoal("node", "update", "--label-add", "database=yes", manager.name)

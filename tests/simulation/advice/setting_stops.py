@@ -334,7 +334,7 @@ SETTING_STOPS = [
         [
             keep_secret("shoal env ls", update_env_file),
             Remedy("shoal env import", Team.run_here, has="sample", lacks=SECRET),
-            Remedy("shoal up --yes", lambda team, _: team.add_flags("--yes"), has='"User": "sample"'),
+            accept(has='"User": "sample"'),
         ],
     ),
     Stop(

@@ -28,4 +28,4 @@ class Stop(NamedTuple):
 
 
 def accept(has: str = "", lacks: str = "") -> Remedy:
-    return Remedy("shoal up --yes", Team.run_once, has, lacks)
+    return Remedy("--yes", Team.run_once, has, lacks)

@@ -13,7 +13,6 @@ from tests.simulation.variables.checkout import Checkout, decline, older_manager
 pytestmark = pytest.mark.long
 
 TWO_FILES = {"compose.yaml": "services: {web: {image: app, env_file: web.env}, pay: {image: app, env_file: pay.env}}"}
-LOCAL_VALUES = "local values would change it"
 
 
 def import_two_files(laptop: Checkout, clone: Checkout) -> None:
@@ -130,50 +129,19 @@ def test_files_that_an_older_release_mixed_stop_a_clone(laptop: Checkout, clone:
 
 
 @pytest.mark.parametrize("setting", ["environment: [MODE]", "env_file: .env", "secrets: [mode]"])
-def test_local_value_is_named_in_a_script_and_confirmed_on_a_terminal(
-    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, setting: str
-) -> None:
+def test_local_value_passes_unless_it_replaces_a_stored_one(laptop: Checkout, setting: str) -> None:
     secrets = "secrets: {mode: {environment: MODE}}" if "secrets" in setting else ""
     laptop.write({"compose.yaml": f"services: {{web: {{image: app, user: $KEY, {setting}}}}}\n{secrets}"})
     laptop.write({".env": "MODE=hunter2"})
     laptop.shoal("env set KEY=stored")
-    assert "  .env: MODE\n" in laptop.shoal("up --wait")
-    assert LOCAL_VALUES not in laptop.shoal("up --wait")
+    assert "WARNING" not in laptop.shoal("up --wait")
 
-    monkeypatch.setattr("cli.stack.confirm.confirmation.is_interactive", lambda: True)
-    monkeypatch.setattr("builtins.input", decline)
     laptop.write({".env": "MODE=hunter3"})
     with patch.dict(os.environ, KEY="hunter4"):
         output = laptop.shoal("up -d", 1)
-    assert "  shell: KEY\n  .env: MODE\n" in output
+    assert "would replace the stored values of these variables: KEY\n" in output
     assert "hunter" not in output
     assert laptop.revision() == 1
-
-
-def test_value_that_only_the_last_deploy_had_is_named(laptop: Checkout) -> None:
-    laptop.write({"compose.yaml": "services: {web: {image: 'app:${TAG:-latest}'}}"})
-    laptop.shoal("env set KEY=1")
-    with patch.dict(os.environ, TAG="2"):
-        laptop.shoal("up -d")
-    assert "TAG (not set here)" in laptop.shoal("plan", 2)
-
-
-def test_committed_env_file_is_not_a_local_value(laptop: Checkout) -> None:
-    repository = GitRepository(laptop.directory / "shop")
-    laptop.directory = repository.directory
-    repository.commit({"compose.yaml": "services: {web: {image: app, env_file: a.env}}", "a.env": "MODE=1"})
-    laptop.shoal("env set KEY=1")
-    assert LOCAL_VALUES not in laptop.shoal("up -d")
-    laptop.write({"a.env": "MODE=2"})
-    assert LOCAL_VALUES in laptop.shoal("up -d")
-
-
-def test_local_value_of_an_included_project_is_named(laptop: Checkout) -> None:
-    laptop.write({"compose.yaml": "include: [{path: web.yaml, env_file: web.env}]", "web.env": "MODE=debug"})
-    laptop.write({"web.yaml": "services: {web: {image: app, environment: [A=$MODE]}}"})
-    laptop.shoal("env set KEY=1")
-    assert "  web.env: MODE\n" in laptop.shoal("up -d")
-    assert LOCAL_VALUES not in laptop.shoal("up -d")
 
 
 def test_variable_that_a_clones_file_lacks_is_named_without_stored_variables(laptop: Checkout, clone: Checkout) -> None:
@@ -181,7 +149,7 @@ def test_variable_that_a_clones_file_lacks_is_named_without_stored_variables(lap
     laptop.write({**files, ".env": "MODE=1\nREQUIRE_LOGIN=1"})
     clone.write({**files, ".env": "MODE=1"})
     laptop.shoal("up --wait")
-    assert ".env: REQUIRE_LOGIN (not set here)" in clone.shoal("plan", 2)
+    assert "a sample or a default: REQUIRE_LOGIN" in clone.shoal("up -d", 1)
 
 
 def test_import_names_the_project_variables_that_it_leaves_unchanged(laptop: Checkout) -> None:
@@ -193,7 +161,7 @@ def test_import_names_the_project_variables_that_it_leaves_unchanged(laptop: Che
 def test_secret_file_of_another_clone_needs_confirmation_only_if_it_differs(
     laptop: Checkout, clone: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cli.stack.confirm.confirmation.is_interactive", lambda: True)
+    monkeypatch.setattr("cli.consent.is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", decline)
     compose = "name: shop\nservices: {web: {image: app, secrets: [key]}}\nsecrets: {key: {file: key}}"
     repository = GitRepository(laptop.directory / "shop")

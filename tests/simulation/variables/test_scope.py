@@ -151,7 +151,7 @@ def test_named_env_file_outranks_its_imported_copy(laptop: Checkout, file: str) 
     laptop.write({"compose.yaml": "services: {web: {image: app, environment: [A, B]}}", file: "A=1\nB=1"})
     laptop.shoal(f"env import --as {file} {file}")
     laptop.write({file: "A=2"})
-    output = laptop.shoal(f"up -d --env-file {file}")
+    output = laptop.shoal(f"up -d --yes --env-file {file}")
     assert f"overrides the imported {file} for A" in output
     assert "do not refer" not in output
     assert laptop.environment() == {"A": "2", "B": "1"}
