@@ -121,7 +121,8 @@ def test_published_database_is_reported_by_plan_up_and_doctor() -> None:
         laptop.shoal("cluster", "create", servers.address(servers.hosts[0]))
         servers.deploy_web_service()
         (laptop.directory / "compose.override.yaml").write_text('services: {web: {ports: ["5432:5432"]}}')
-        for command in (["plan"], ["up", "--wait"], ["doctor"]):
+        assert laptop.try_shoal("up", "--wait").returncode == 1
+        for command in (["plan"], ["up", "--wait", "--yes"], ["doctor"]):
             assert "service shop_web publishes PostgreSQL on port 5432" in laptop.try_shoal(*command).stdout
 
 

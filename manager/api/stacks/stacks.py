@@ -58,7 +58,7 @@ from manager.stacks.deploys.rollback import (
 )
 from manager.stacks.deploys.side_effects import with_side_effects
 from manager.stacks.deploys.stale_deploy import identify_revision
-from manager.stacks.deploys.stops import DeployStopped, check_stops_accepted
+from manager.stacks.deploys.stops import DeployStopped, check_stops_accepted, with_stops_as_notes
 from manager.stacks.gitops.builds import describe_sync_failure
 from manager.stacks.gitops.commit_role import describe_commit_role
 from manager.stacks.gitops.gitops import (
@@ -359,6 +359,7 @@ class StacksApi(Endpoints):
             changes = [*planned.changes]
             if deployment:
                 check_stops_accepted(planned.plan, deployment)
+                planned = planned._replace(plan=with_stops_as_notes(planned.plan, deployment))
                 changes += record_deployed_builds(
                     view_for_caller(view, caller.current_caller()), planned.plan.name, deployment
                 )

@@ -9,7 +9,7 @@ from common.masking import mask_credentials
 from common.model import Deployment
 from common.specs.volume_placement import is_global
 from manager.stacks.deploys.empty_volumes import is_new_volume
-from manager.stacks.deploys.footprints import DeployedFootprints, list_backup_schedules
+from manager.stacks.deploys.footprints import DeployedFootprints, find_service_specs, list_backup_schedules, list_mounts
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.state.backups.backup_targets import find_backup_target, is_backup_target_missing
 from manager.store.base import StoreView
@@ -37,9 +37,13 @@ def find_unknown_target_stops(
 
 def find_ignored_backup_stops(view: StoreView, prepared: PreparedDeployment) -> dict[str, str]:
     """Return the stops by volume name. The receiving daemon has searched the targets (worker/api/projects/backups.py)."""
+    specs = find_service_specs(view, prepared.name).values()
+    candidates = {*prepared.deployment.backed_up_volumes}
+    candidates -= {mount.source for spec in specs for mount in list_mounts(spec)}
+
     stops = {}
     for volume, schedule in _list_schedules(prepared).items():
-        if volume in prepared.deployment.backed_up_volumes and is_new_volume(view, prepared, volume):
+        if volume in candidates and is_new_volume(view, prepared, volume):
             target = mask_credentials(schedule.partition(" ")[0])
             stops[volume] = (
                 f"volume {volume} would start empty, although backup target {target} has a backup of it. "

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from common.compose.names import StackContext
 from common.compose.values import as_str_list
 from common.compose.volume_options import REPLACES
-from common.model import Node, ServiceSpec, SlotPin, Task, TaskState
+from common.model import Node, Service, ServiceSpec, SlotPin, Task, TaskState
 from common.model.shared import Mount
 from common.model.slot_pin import PATH_NON_EMPTY
 from common.model.variables import ServiceFootprint
@@ -87,6 +87,10 @@ class ReplacementFinder:
         self._stack = prepared.name
         self._project = prepared.deployment.project
 
+        staying = find_service_specs(planned, prepared.name)
+        before = find_service_specs(view, prepared.name)
+        self._removed = {key: spec for key, spec in before.items() if key not in staying}
+
     def find(self, detachments: Iterable[Detachment]) -> list[Replacement]:
         """Return the replacements that `replaces` does not accept."""
         found = [*self._find_replaced_mounts(), *self._find_replaced_anonymous_volumes(detachments)]
@@ -105,10 +109,8 @@ class ReplacementFinder:
 
     def _find_predecessor(self, spec: ServiceSpec) -> ServiceFootprint:
         """Return the footprint of a service of the same image that this deploy removes."""
-        for key, before in find_service_specs(self._view, self._stack).items():
-            if _image_repository(before) != _image_repository(spec):
-                continue
-            if key not in find_service_specs(self._planned, self._stack):
+        for key, before in self._removed.items():
+            if _image_repository(before) == _image_repository(spec):
                 return self._deployed.current[key]
         return ServiceFootprint()
 
@@ -136,11 +138,9 @@ class ReplacementFinder:
 
     def _has_anonymous_volume(self, spec: ServiceSpec, path: str) -> bool:
         """Return whether the service gets an earlier volume back, as in a revert."""
-        services = (each for each in stack_services_by_id(self._planned, self._stack).values())
-        for service in (each for each in services if each.spec.name == spec.name):
-            reports = (report for node in self._view.all(Node) for report in current_volumes(service, node).values())
-            return any(report.path == path for report in reports)
-        return False
+        (service,) = self._planned.find(Service, "name", spec.name)
+        reports = (report for node in self._view.all(Node) for report in current_volumes(service, node).values())
+        return any(report.path == path for report in reports)
 
     def _has_data(self, source: str) -> bool:
         if posixpath.isabs(source):

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from common.errors import Conflict
 from common.model import Deployment, Node
 from manager.stacks.deploys.backup_stops import find_ignored_backup_stops, find_unknown_target_stops
@@ -79,3 +81,10 @@ def check_stops_accepted(plan: DeployPlan, deployment: Deployment) -> None:
         return
     if stops := [stop for stop in plan.stops if stop not in deployment.accepted_stops]:
         raise DeployStopped(stops)
+
+
+def with_stops_as_notes(plan: DeployPlan, deployment: Deployment) -> DeployPlan:
+    """Report the stops of a committed deploy to a client that does not handle them, as those of 0.8.0 do not."""
+    if deployment.accepted_stops is not None:
+        return plan
+    return replace(plan, stops=[], notes=[*plan.notes, *(f"WARNING: {stop}" for stop in plan.stops)])

@@ -5,8 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import BackupTarget, BackupTargetSpec, Cluster, Service
-from common.model.node import RootCA
+from common.model import Service
 from manager.api.web.web import PATH
 from manager.store.base import PutObject
 from tests.harness.api_requests import make_service_spec
@@ -114,18 +113,6 @@ async def test_deploy_compares_the_new_settings_of_a_shared_route(manager: Api) 
     assert await deploy({"basic_auth_secret": "people"}, {}) == []
     notes = await deploy({}, {"compress": True})
     assert "compress of this service is overridden by service shop_blue" in notes[0]
-
-
-async def test_plan_warns_until_the_backup_target_exists(manager: Api) -> None:
-    project = volume_project({"x-shoal": {"backup": "offsite"}})
-    assert (await manager.post(STACK, project))["Notes"] == [], "a standalone node's targets are not in the store"
-    [cluster] = manager.store.view().all(Cluster)
-    await manager.store.commit([PutObject(replace(cluster, root_ca=RootCA(certificate="pem")))])
-    [note] = (await manager.post(STACK, project))["Notes"]
-    assert note.startswith("service db: mount /data: backup target offsite does not exist")
-    target = BackupTarget(id="t1", spec=BackupTargetSpec(name="offsite", repository="/backups"), sealed=b"")
-    await manager.store.commit([PutObject(target)])
-    assert (await manager.post(STACK, project))["Notes"] == []
 
 
 async def test_plan_warns_about_replication_labels_of_an_external_volume(manager: Api) -> None:

@@ -1,0 +1,85 @@
+"""Tests the stops that depend on what the receiving daemon adds to a deployment."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import BackupTarget, BackupTargetSpec, Cluster, Deployment
+from common.model.compose_import import ComposeContainer, FoundComposeProject
+from common.model.node import RootCA
+from manager.stacks.deploys.database_ports import find_database_port_stops
+from manager.stacks.deploys.footprints import DeployedFootprints
+from manager.stacks.plans.translate import prepare_deployment
+from manager.store.base import PutObject
+from tests.unit.manager.api.api import Api
+
+STACK = "/shoal/v1/cluster/stacks/shop"
+UNKNOWN = "backup target offsite does not exist"
+
+
+def body(schedule: str = "offsite", **fields: Any) -> dict[str, Any]:
+    service = {"image": "busybox", "volumes": ["data:/data"], "deploy": {"labels": {COMPOSE_MODE_LABEL: ""}}}
+    return {"Project": {"services": {"db": service}, "volumes": {"data": {"x-shoal": {"backup": schedule}}}}, **fields}
+
+
+async def plan_stops(manager: Api, request: dict[str, Any]) -> list[str]:
+    plan = await manager.post(f"{STACK}?dry-run=1", request)
+    assert not any("backup target" in note for note in plan["Notes"])
+    return plan.get("Stops", [])
+
+
+async def form_cluster(manager: Api) -> None:
+    [cluster] = manager.store.view().all(Cluster)
+    await manager.store.commit([PutObject(replace(cluster, root_ca=RootCA(certificate="pem")))])
+
+
+async def test_standalone_node_reports_its_unknown_targets(manager: Api) -> None:
+    assert await plan_stops(manager, body()) == []
+    [stop] = await plan_stops(manager, body(UnknownLocalTargets=["offsite"]))
+    assert UNKNOWN in stop
+
+
+async def test_cluster_stops_until_the_target_exists(manager: Api) -> None:
+    await form_cluster(manager)
+    [stop] = await plan_stops(manager, body())
+    assert UNKNOWN in stop
+
+    target = BackupTarget(id="t1", spec=BackupTargetSpec(name="offsite", repository="/backups"), sealed=b"")
+    await manager.store.commit([PutObject(target)])
+    assert await plan_stops(manager, body(UnknownLocalTargets=["offsite"])) == []
+
+
+async def test_only_a_new_or_changed_schedule_stops(manager: Api) -> None:
+    await form_cluster(manager)
+    await manager.post(STACK, body(AcceptedStops=await plan_stops(manager, body())))
+    assert await plan_stops(manager, body()) == []
+    assert len(await plan_stops(manager, body("offsite every=1h"))) == 1
+
+    await manager.post(f"{STACK}/down", {})
+    assert await plan_stops(manager, body()) == []
+
+
+async def test_client_that_handles_no_stops_gets_a_warning(manager: Api) -> None:
+    await form_cluster(manager)
+    [note] = (await manager.post(STACK, body()))["Notes"]
+    assert note.startswith(f"WARNING: {UNKNOWN}")
+
+
+async def test_backup_stops_only_a_volume_that_is_neither_restored_nor_deployed(manager: Api) -> None:
+    backed_up = {"BackedUpVolumes": ["shop_data"]}
+    [stop] = await plan_stops(manager, body(**backed_up))
+    assert "`shoal volume restore shop_data --from offsite`" in stop
+    assert await plan_stops(manager, body(**backed_up, Volumes=["shop_data"])) == []
+
+    await manager.post(STACK, body(**backed_up, AcceptedStops=[stop]))
+    assert await plan_stops(manager, body(**backed_up)) == []
+
+
+@pytest.mark.parametrize(("port", "count"), [("5432:5432", 0), ("5432", 0), ("5433:5432", 1)])
+def test_ports_that_an_import_finds_are_deployed(port: str, count: int) -> None:
+    found = FoundComposeProject(containers=[ComposeContainer(service="db", published_ports={"5432/tcp": 5432})])
+    project = {"services": {"db": {"image": "postgres", "ports": [port]}}}
+    prepared = prepare_deployment("shop", Deployment(project=project, import_choice="import", compose_projects=[found]))
+    assert len([*find_database_port_stops(prepared, DeployedFootprints({}, {}))]) == count
