@@ -57,7 +57,7 @@ async def test_only_a_new_or_changed_schedule_stops(manager: Api) -> None:
     assert await plan_stops(manager, body()) == []
     assert len(await plan_stops(manager, body("offsite every=1h"))) == 1
 
-    await manager.post(f"{STACK}/down", {})
+    await manager.call("DELETE", STACK)
     assert await plan_stops(manager, body()) == []
 
 
