@@ -8,13 +8,13 @@ import time
 
 import structlog
 
+from tests.simulation.sequences.consent import checking_cluster
 from tests.simulation.sequences.generate import count_steps, generate_steps, has_previews
 from tests.simulation.sequences.generate_names import generate_name_steps
 from tests.simulation.sequences.invariants import APPLIED, list_invariants
 from tests.simulation.sequences.real import lab_cluster
 from tests.simulation.sequences.runner import run_steps, shrink_steps
 from tests.simulation.sequences.target import Violation
-from tests.simulation.sequences.virtual import virtual_cluster
 
 LONG_RUN = 5000  # steps in which every invariant must apply
 
@@ -45,7 +45,7 @@ def check_sequence(title: str, steps: list[str], options: argparse.Namespace) ->
             print(text, file=sys.__stdout__, flush=True)
 
     try:
-        run_steps(steps, lab_cluster if options.lab else virtual_cluster, log)
+        run_steps(steps, lab_cluster if options.lab else checking_cluster, log)
     except Violation as violation:
         shown = shrink_steps(performed, violation.invariant) if options.shrink else performed
         print(f"{title}: {violation}\n  --replay '{'; '.join(shown)}'", flush=True)

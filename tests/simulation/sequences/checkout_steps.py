@@ -34,6 +34,7 @@ class CheckoutSteps:
         development values, or a "followed" repository.
         """
         user = self._user
+        user.turn_strict_on()
         user.do_heal()
         commit_project(user.directory, [*ENV_FILES.values(), *([SECRET_FILE] if laptop == "local" else [])])
         if laptop == "none":
@@ -62,6 +63,7 @@ class CheckoutSteps:
     def do_uncommitted(self, field: str) -> None:
         """Deploy an uncommitted edit. A fresh clone must stop until the edit is committed."""
         user = self._user
+        user.turn_strict_on()
         user.do_heal()
         commit_project(user.directory, [])
         user.do_edit(field, "next")
@@ -81,6 +83,7 @@ class CheckoutSteps:
     def do_rename_checkout(self, renamed: str) -> None:
         """Deploy an uncommitted edit, and revert it under another name of the "host" or the "directory". A copy must stop."""
         user = self._user
+        user.turn_strict_on()
         user.do_heal()
         commit_project(user.directory, [])
         committed = user.file
@@ -91,7 +94,7 @@ class CheckoutSteps:
         with TemporaryDirectory(dir=user.directory.parent) as name:
             copy = shutil.copytree(user.directory, Path(name, user.directory.name))
             run_git(copy, "reset", "--hard")
-            result = user.shoal("up", "--wait", directory=copy)
+            result = user.shoal("up", "--wait", directory=copy, may_stop=True)
         require(result.code and before == self._specs(), "clone-keeps-uncommitted-edit", result.output)
 
         user.file = committed
@@ -147,7 +150,7 @@ class CheckoutSteps:
                 (clone / SECRET_FILE).write_text(self._user.file.secret)
             if has_env_files:
                 _write_env_files(clone, "development")
-            return self._user.shoal("up", "--wait", directory=clone)
+            return self._user.shoal("up", "--wait", directory=clone, may_stop=True)
 
     def _rotate_secret_file(self) -> None:
         user = self._user

@@ -46,7 +46,7 @@ class DesiredState:
 
     def stack_aspects(self) -> dict[tuple[str, str], object]:
         aspects = {(each.spec.name, "stored variables"): each.variables for each in self._variables}
-        aspects |= {(each.spec.name, "strict setting"): each.is_strict for each in self._variables}
+        aspects |= {(each.spec.name, "strict setting"): each.is_lenient for each in self._variables}
         for stack in self._stacks:
             aspects[stack.spec.name, "revisions"] = [(each.number, each.project) for each in stack.revisions]
             aspects[stack.spec.name, "project files"] = {name: each.image for name, each in stack.files.items()}
@@ -60,6 +60,10 @@ class StateChange(NamedTuple):
     before: DesiredState
     after: DesiredState
     is_request: bool
+
+    @property
+    def is_empty(self) -> bool:
+        return vars(self.before) == vars(self.after)
 
     def removes_preview(self, stack: str) -> bool:
         remaining = self.after.previews.get(stack)

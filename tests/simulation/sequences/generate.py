@@ -263,7 +263,7 @@ class _Generator:
         if self._uploads:
             self._insert_uploads(steps)
         if self._strict_random:
-            self._insert_strict_period(steps, self._strict_random)
+            self._insert_lenient_period(steps, self._strict_random)
         if self._builds:
             command = self._choose("run", "publish", "create", "no-build", "up")
             steps.append(self._choose(f"foreign-build {command}", f"staging-build {command}", "abandoned-build"))
@@ -292,10 +292,10 @@ class _Generator:
             encoding = random.choice(("utf-8", "utf-8-sig", "utf-16"))
             steps.insert(random.randint(first, len(steps)), f"upload-env {mode} {encoding} {random.randrange(1000)}")
 
-    def _insert_strict_period(self, steps: list[str], random: Random) -> None:
+    def _insert_lenient_period(self, steps: list[str], random: Random) -> None:
         start = steps.index("upgrade") + 1 if self._upgrades else steps.index("up")
-        steps.insert(start, "strict on")
-        steps.insert(random.randint(start + 2, len(steps) + 1), "strict off")
+        steps.insert(start, "strict off")
+        steps.insert(random.randint(start + 2, len(steps) + 1), "strict on")
 
     def _list_omitted_actions(self) -> list[str]:
         """An import pins a read-only host path like node-local data, so a sequence with one either imports or moves."""

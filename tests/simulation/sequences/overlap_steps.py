@@ -1,4 +1,4 @@
-"""Checks that a deploy which another one overtakes gets the warning or the stop that it would get if it started later."""
+"""Checks that a deploy which another one overtakes gets the stop that it would get if it started later."""
 
 import shutil
 from collections.abc import Callable
@@ -20,6 +20,7 @@ class OverlapSteps:
     def do_overlap(self, kind: str) -> None:
         """Deploy a newer "commit" or an uncommitted "edit" while a colleague builds a release."""
         user = self._user
+        user.turn_strict_on()
         user.do_heal()
         user.do_edit("release", "next")
         user.save_files()
@@ -36,7 +37,6 @@ class OverlapSteps:
 
     def _overtake_with_commit(self) -> None:
         user = self._user
-        older = user.file
 
         def deploy_commit() -> None:
             user.do_edit("release", "next")
@@ -45,9 +45,9 @@ class OverlapSteps:
             user.do_up()
 
         result = self._deploy_clone(deploy_commit)
-        require(result.output.count(NEWER_SUBJECT) == 1, "overtaken-deploy-is-checked", result.output)
-        require(user.is_acceptable(result), "good-up-succeeds", result.output)
-        user.check_deployed(older, "up-is-exact")
+        is_stopped = result.is_stop and result.output.count(NEWER_SUBJECT) == 1
+        require(is_stopped, "overtaken-deploy-is-checked", result.output)
+        user.check_deployed(user.file, "newer-commit-stays")
 
     def _overtake_with_edit(self) -> None:
         user = self._user
@@ -65,4 +65,5 @@ class OverlapSteps:
         user = self._user
         with TemporaryDirectory(dir=user.directory.parent) as name:
             run_git(user.directory, "clone", "--template=", ".", name)
-            return user.shoal("up", "--wait", directory=Path(name), disturbance=Disturbance(DURING_BUILD, overtake))
+            disturbance = Disturbance(DURING_BUILD, overtake)
+            return user.shoal("up", "--wait", directory=Path(name), disturbance=disturbance, may_stop=True)

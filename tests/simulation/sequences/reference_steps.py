@@ -41,6 +41,7 @@ class ReferenceSteps:
     def do_follow_shell_value(self, value: str) -> None:
         """Deploy a new stack with a password from the shell. Its first followed commit must fail until it is confirmed."""
         user = self._user
+        user.turn_strict_on()
         user.do_heal()
         user.do_down()
         file = user.directory / "web.env"

@@ -31,6 +31,8 @@ class RemovalSteps:
             directory = Path(name)
             node = self._deploy_on_new_node(directory, is_scheduled=is_scheduled)
             self._target.world.disconnect(node, 20)
+            refusal = self._target.run_command(directory, ("node", "rm", node), None)
+            require(refusal.is_stop and _VOLUME in refusal.output, "removal-of-only-copy-stops", refusal.output)
             removal = self._run(directory, "node", "rm", "--yes", node)
             self._target.wait(_SETTLE_TIME)
 

@@ -9,6 +9,7 @@ from common.model import Task, VolumePlacement
 from tests.harness.shrink import shrink
 from tests.simulation.sequences.build_steps import BuildSteps
 from tests.simulation.sequences.checkout_steps import CheckoutSteps
+from tests.simulation.sequences.consent import checking_cluster
 from tests.simulation.sequences.data_project import DATA_STACK
 from tests.simulation.sequences.data_steps import DataSteps
 from tests.simulation.sequences.direct_steps import DirectSteps
@@ -30,7 +31,7 @@ from tests.simulation.sequences.sidecar_steps import SIDECAR_STACK, SidecarSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
 from tests.simulation.sequences.upload_steps import UploadSteps
 from tests.simulation.sequences.user import StackUser
-from tests.simulation.sequences.virtual import VirtualCluster, virtual_cluster
+from tests.simulation.sequences.virtual import VirtualCluster
 from tests.simulation.sequences.watch_steps import WatchSteps
 
 STEP_GROUPS = (
@@ -239,7 +240,7 @@ def _check_outage(outage: Outage, *, is_shutdown: bool) -> None:
         require(outage.longest <= limit, "downtime-is-bounded", outage)
 
 
-def run_steps(steps: Sequence[str], cluster=virtual_cluster, log: Callable[[str], None] = lambda text: None) -> None:
+def run_steps(steps: Sequence[str], cluster=checking_cluster, log: Callable[[str], None] = lambda text: None) -> None:
     """Run the steps on a new cluster. Raises Violation."""
     with TemporaryDirectory(dir="/dev/shm") as directory, cluster() as target:
         runner = SequenceRunner(target, Path(directory), log)

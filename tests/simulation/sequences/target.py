@@ -25,6 +25,11 @@ class Result(NamedTuple):
     code: int | None  # None if the command hung
     output: str
 
+    @property
+    def is_stop(self) -> bool:
+        """Return whether a script has stopped to prevent harm."""
+        return "run the command again with --yes" in self.output
+
 
 class Disturbance(NamedTuple):
     """Happens `after` seconds into a command: the signal "INT" or "KILL", or a function, which runs even if the command ends first."""

@@ -3,6 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from cli.consent import require_consent
+from cli.show.prompt import is_interactive
 from cli.stack.watch.progress import RevisionConvergence
 from manager.loops.updates import updater
 from manager.stacks.deploys import partial_deploy, planner
@@ -14,6 +16,7 @@ from manager.state.stacks import path_files
 from manager.store.base import PutObject
 from tests.simulation import volumes
 from tests.simulation.sequences.generate import generate_steps
+from tests.simulation.sequences.intents import RESET_VALUES
 from tests.simulation.sequences.runner import run_steps
 from tests.simulation.sequences.target import Violation
 from tests.simulation.volumes import NodeData
@@ -23,6 +26,7 @@ pytestmark = pytest.mark.long
 NEXT = "edit release next"
 FAILED_MIGRATION = f"{NEXT}; edit fault migrate-crash; up"
 DRAIN_ALL = "drain 0; wait 35; drain 1; wait 35; drain 2; wait 35"
+ROLLBACK_CONSENT = "cli.commands.stack.revisions.require_consent"
 SEQUENCES = {
     "rollbacks after new paths": "new-path src broken; data-rollback 0; new-path uploads written",
     "renamed and reused path": "rename-path; drop-move; reuse-path; data-rollback 0",
@@ -93,6 +97,9 @@ SEQUENCES = {
     "planned volume move": "edit uploads shared; up; edit storage database; planned-up",
     "planned dependent restart": "edit depends restart; up; edit dbenv next; planned-up",
     "down with a finished job": "edit job yes; up; down",
+    "stops before resetting values": "up; " + "; ".join(f"variable apply {value}; rollback" for value in range(1, 6)),
+    "stops before new volumes": "up; edit volume data2; push; edit uploads web; up; down; edit uploads path; up",
+    "stored yes": "up; strict off; edit volume data2; up; variable apply 1; rollback; uncommitted env",
     "uncommitted edits": "uncommitted env; uncommitted secret; rollback; heal",
     "overlapping deploys": "edit build yes; overlap commit; edit build no; edit uploads path; overlap edit",
     "renamed checkout": "rename-checkout host; rename-checkout directory; rollback; heal",
@@ -334,6 +341,21 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "checkouts-agree",
         "other checkouts",
         ("cli.stack.pipeline.Deploy.confirm", lambda *_, **__: None),
+    ),
+    "only a terminal stops": (
+        "terminal-and-script-agree",
+        "stops before resetting values",
+        (ROLLBACK_CONSENT, lambda harms, yes: require_consent(harms, yes=yes or not is_interactive())),
+    ),
+    "only a script stops": (
+        "terminal-and-script-agree",
+        "stops before resetting values",
+        (ROLLBACK_CONSENT, lambda harms, yes: require_consent(harms, yes=yes or is_interactive())),
+    ),
+    "every rollback stops": (
+        "harmless-command-does-not-stop",
+        "rollback past a migration",
+        (ROLLBACK_CONSENT, lambda harms, yes: require_consent([RESET_VALUES], yes=yes)),
     ),
     "stale revision is accepted": (
         "overtaken-deploy-is-checked",

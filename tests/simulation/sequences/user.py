@@ -9,6 +9,7 @@ from pathlib import Path
 from common.one_off import ONE_OFF_LABEL
 from tests.simulation.sequences.checks import CLUSTER, RECOVERY_TIME, StackChecks, container_of, role_of
 from tests.simulation.sequences.history import check_pushed_commit
+from tests.simulation.sequences.intents import RESET_VALUES, Intents
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.preview_project import preview_in
 from tests.simulation.sequences.project import DIRECT_UPDATE, PATH_VOLUME, ROLES, Project
@@ -33,6 +34,7 @@ class StackUser:
         self._saved: Project | None = None
         self._interruption: Disturbance | None = None
         self._backups: dict[str, set[str]] = {}  # the rows of each volume's latest one
+        self._intents = Intents()
         self.file = Project(stack)
         self.checks = StackChecks(target, stack)
         (directory / "site").mkdir(parents=True)
@@ -43,8 +45,42 @@ class StackUser:
                 (self.directory / name).write_text(text)
             self._saved = self.file
 
-    def shoal(self, *arguments: str, disturbance: Disturbance | None = None, directory: Path | None = None) -> Result:
+    def shoal(
+        self,
+        *arguments: str,
+        disturbance: Disturbance | None = None,
+        directory: Path | None = None,
+        may_stop: bool = False,
+    ) -> Result:
+        """Run the command, and pass a stop for a harm that the user intends. With `may_stop`, the caller checks any other."""
         self.save_files()
+        self._intents.observe(self.deployed())
+        harm = self._intents.find_harm(arguments, self.file)
+        if harm and disturbance and "--yes" not in arguments and "sync" not in arguments:
+            arguments += ("--yes",)  # a stop would spend the disturbance
+
+        result = self._run(arguments, disturbance, directory)
+        is_blocked = "sync" in arguments and result.code == 1
+        if harm and harm in result.output and (result.is_stop or is_blocked):
+            return self._pass_stop(arguments, directory, harm)
+        require(may_stop or not result.is_stop, "harmless-command-does-not-stop", result.output)
+        return result
+
+    def _pass_stop(self, arguments: tuple[str, ...], directory: Path | None, harm: str) -> Result:
+        path = f"{CLUSTER}/stacks/{self._stack}/variables/values"
+        stored = self._target.get(path)
+        result = self._run((*arguments, "--yes"), None, directory)
+        require(not result.is_stop, "yes-passes-the-stop", result.output)
+        if harm == RESET_VALUES:
+            require(self._target.get(path) != stored, "harmless-command-does-not-stop", result.output)
+        return result
+
+    def turn_strict_on(self) -> None:
+        """A step that expects a stop cannot have a stored --yes."""
+        if not self._target.get(f"{CLUSTER}/stacks/{self._stack}/strict")["Strict"]:
+            self.shoal("stack", "strict", "on")
+
+    def _run(self, arguments: tuple[str, ...], disturbance: Disturbance | None, directory: Path | None) -> Result:
         if arguments[0] == "up":
             self._expect_deploy()
         scope = self._scope_of(arguments)
@@ -221,6 +257,8 @@ class StackUser:
 
     def push(self, disturbance: Disturbance | None = None) -> Result:
         """Push the files, follow the repository if necessary, and wait for the deploy."""
+        if disturbance and self._intents.replaces_storage(self.file):
+            self.push()  # --yes applies only to a commit that is already blocked
         self._expect_deploy()
         url = self._target.push(self._stack, self.file.files())
         if "Follow" not in (self._target.get(f"{CLUSTER}/stacks/{self._stack}") or {}):
@@ -267,8 +305,6 @@ class StackUser:
         undoes_apply = bool(contents and self.checks.revisions()[-1].get("Variables"))
         replicas = self._web_replicas()
         result = self._interruptible("rollback")
-        if advice := re.search(r"would reset the stored values.*?`shoal (.*?)`", result.output):
-            result = self._interruptible(*advice[1].split())
         if not contents:
             return
         added = self.checks.revisions()[-1]
@@ -478,8 +514,9 @@ class StackUser:
 
     def plan(self) -> dict:
         output = self.shoal("plan", "--json").output
-        require("{" in output, "plan-is-printed", output)
-        return json.JSONDecoder().raw_decode(output[output.index("{") :])[0]
+        start = re.search(r"^\{", output, re.MULTILINE)  # warnings can precede it
+        require(start, "plan-is-printed", output)
+        return json.JSONDecoder().raw_decode(output[start.start() :])[0]
 
     def do_heal(self) -> None:
         self.do_edit("fault", "none")

@@ -39,7 +39,7 @@ class _Killed(BaseException):
     """Ends a command with the exit code in its argument."""
 
 
-class _CommandClock:
+class CommandClock:
     """Advances the world while a command sleeps, and disturbs the command on time."""
 
     def __init__(self, world: World, wait: Callable[[float], None], disturbance: Disturbance | None) -> None:
@@ -114,7 +114,7 @@ def _forward_as(caller: Caller, request: bytes) -> bytes:
 class _RequestRecorder:
     """Records the state around one command's requests. No control loop runs during a request, so each difference is its own."""
 
-    def __init__(self, world: World, daemon: SimulatedDaemon, clock: _CommandClock, caller: Caller) -> None:
+    def __init__(self, world: World, daemon: SimulatedDaemon, clock: CommandClock, caller: Caller) -> None:
         self._caller = caller
         self._world = world
         self._daemon = daemon
@@ -177,24 +177,31 @@ class VirtualCluster:
     def run_command(
         self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None, caller: Caller = DAEMON
     ) -> Result:
-        clock = _CommandClock(self._world, self.wait, disturbance)
-        recorder = _RequestRecorder(self._world, self._daemon, clock, caller)
-        client = DaemonClient(ENDPOINT, connect=recorder.connect, clock=clock)
+        clock = CommandClock(self._world, self.wait, disturbance)
         before = DesiredState(self._world.view)
-        output = io.StringIO()
-        with chdir(directory), redirect_stdout(output), redirect_stderr(output):
-            try:
-                code = run_command_line([*arguments], client)
-            except _Killed as killed:
-                (code,) = killed.args
+        result, changes = self._execute(directory, arguments, clock, caller)
 
         self.wait(0.2)  # until the next command has started
         if clock.disturbance and callable(clock.disturbance.action):
             clock.disturbance.action()
         violations = find_invariant_violations(self._world.view)
         require(not violations, "store-is-consistent", violations)
-        self._state_changes = [*recorder.changes, StateChange(before, DesiredState(self._world.view), is_request=False)]
-        return Result(code, output.getvalue())
+        self._state_changes = [*changes, StateChange(before, DesiredState(self._world.view), is_request=False)]
+        return result
+
+    def _execute(
+        self, directory: Path, arguments: Sequence[str], clock: CommandClock, caller: Caller
+    ) -> tuple[Result, list[StateChange]]:
+        """Return the command's result, and the state around each of its requests."""
+        recorder = _RequestRecorder(self._world, self._daemon, clock, caller)
+        client = DaemonClient(ENDPOINT, connect=recorder.connect, clock=clock)
+        output = io.StringIO()
+        with chdir(directory), redirect_stdout(output), redirect_stderr(output):
+            try:
+                code = run_command_line([*arguments], client)
+            except _Killed as killed:
+                (code,) = killed.args
+        return Result(code, output.getvalue()), recorder.changes
 
     def take_state_changes(self) -> list[StateChange]:
         changes = self._state_changes
@@ -274,7 +281,7 @@ class VirtualCluster:
 
 
 @contextmanager
-def virtual_cluster() -> Iterator[VirtualCluster]:
+def virtual_cluster(kind: type[VirtualCluster] = VirtualCluster) -> Iterator[VirtualCluster]:
     """Create a cluster that depends on nothing of this machine: its IDs, its open ports or its user's settings."""
     ids = Random(0)
     with (
@@ -284,4 +291,4 @@ def virtual_cluster() -> Iterator[VirtualCluster]:
     ):
         world = World()
         with closing(SimulatedDaemon(world)) as daemon:
-            yield VirtualCluster(world, daemon)
+            yield kind(world, daemon)
