@@ -17,6 +17,7 @@ export class ApiError extends Error {
     readonly code = "", // an ErrorCode of common/reasons.py
     readonly field = "", // the request field at fault, if the server names one
     readonly problems: readonly FileProblem[] = [],
+    readonly stops: readonly string[] = [], // the harms that have stopped a deploy
   ) {
     super(message);
   }
@@ -30,11 +31,17 @@ export function isUnauthorized(error: unknown): boolean {
 /** Incremented whenever the server responds that a login is required. */
 export const unauthorizedCount = signal(0);
 
-async function readErrorBody(response: Response): Promise<{ message: string; problems?: FileProblem[] }> {
+interface ErrorBody {
+  message: string;
+  problems?: FileProblem[];
+  Stops?: string[];
+}
+
+async function readErrorBody(response: Response): Promise<ErrorBody> {
   const text = await response.text().catch(() => "");
   try {
-    const { message, problems = [] } = JSON.parse(text) as { message?: unknown; problems?: FileProblem[] };
-    if (typeof message === "string" && message) return { message, problems };
+    const body = JSON.parse(text) as ErrorBody;
+    if (typeof body.message === "string" && body.message) return body;
   } catch {
     // The body is not JSON. The status is more useful than a third-party error page.
   }
@@ -82,8 +89,8 @@ export async function request(path: string, options: RequestInit = {}): Promise<
   if (response.ok) return response;
   const code = response.headers.get("Shoal-Error-Code") ?? "";
   const field = response.headers.get("Shoal-Error-Field") ?? "";
-  const { message, problems } = await readErrorBody(response);
-  const error = new ApiError(message, response.status, code, field, problems);
+  const { message, problems, Stops } = await readErrorBody(response);
+  const error = new ApiError(message, response.status, code, field, problems, Stops);
   if (isUnauthorized(error)) unauthorizedCount.value++;
   throw error;
 }

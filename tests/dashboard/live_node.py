@@ -66,3 +66,7 @@ def select_by_label(page: Page, label: str, option: str) -> None:
 
 def button(page: Page, name: str) -> Locator:
     return page.get_by_role("button", name=name, exact=True)
+
+
+def consent_checkbox(page: Page | Locator) -> Locator:
+    return page.get_by_label("Go ahead anyway")

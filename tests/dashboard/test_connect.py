@@ -11,7 +11,7 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from tests.dashboard import private_repository
-from tests.dashboard.live_node import button, open_route, running_node
+from tests.dashboard.live_node import button, consent_checkbox, open_route, running_node
 from tests.harness.daemon import Daemon
 from tests.harness.git_repository import GitRepository
 from tests.harness.wait import until
@@ -129,12 +129,15 @@ def open_project_form(page: Page, remote: Remote, stack: str) -> None:
 
 
 def test_cleared_checkbox_turns_the_strict_setting_off(page: Page, shoald: Daemon, remote: Remote) -> None:
-    shoald.shoal("stack", "strict", "on", "lax")
     open_project_form(page, remote, "lax")
+    expect(page.locator("main")).not_to_contain_text("shoal stack strict")
     page.get_by_label("Strict stack").uncheck()
+    expect(page.locator("main")).to_contain_text("shoal stack strict off lax")
     button(page, "Connect and deploy").click()
     expect(page.get_by_role("heading", name="Deploy of lax")).to_be_visible()
     assert shoald.shoal("stack", "strict", "lax").stdout == "off\n"
+    open_route(page, "stacks/lax")
+    expect(page.locator("main")).to_contain_text("off: deploys go ahead")
 
 
 def test_edits_keep_the_other_settings(page: Page, shoald: Daemon, remote: Remote) -> None:
@@ -198,6 +201,7 @@ def deploy(page: Page, shoald: Daemon, stack: str) -> set[str]:
 def test_first_deploy_has_its_env_files(page: Page, shoald: Daemon, remote: Remote, tmp_path: Path) -> None:
     settings = "env_file: [.env, {path: web.env, format: raw}], environment: {DB: '${DB_PASSWORD:?}'}"
     replace_files(remote, {"compose.yaml": compose(settings), ".env.example": EXAMPLE})
+    shoald.shoal("stack", "strict", "off", "files")
     inspect_repository(page, remote, {"Stack name": "files", "Compose files": "compose.yaml"})
     dotenv = page.get_by_role("region", name="Env file .env")
     main = page.locator("main")
@@ -208,7 +212,7 @@ def test_first_deploy_has_its_env_files(page: Page, shoald: Daemon, remote: Remo
     expect(dotenv.get_by_role("alert")).to_contain_text("line 2: unbalanced quotes")
     dotenv.get_by_label("Paste the file").fill(EXAMPLE)
     expect(main).to_contain_text("knows the value of SECRET_KEY")
-    expect(main).to_contain_text("Still needed: web.env, DB_PASSWORD, a decision on the repository's passwords.")
+    expect(main).to_contain_text("Still needed: web.env, DB_PASSWORD, a decision on the warning above.")
 
     saved = tmp_path / "production.txt"
     saved.write_text("DB_PASSWORD=hush-file\r\nSECRET_KEY='hush $key'\r\n", encoding="utf-16")
@@ -221,6 +225,7 @@ def test_first_deploy_has_its_env_files(page: Page, shoald: Daemon, remote: Remo
 
     page.get_by_label("DB_PASSWORD", exact=True).fill("hush-typed")
     assert {"DB=hush-typed", "SECRET_KEY=hush $key", 'RAW="a$b"'} <= deploy(page, shoald, "files")
+    assert shoald.shoal("stack", "strict", "files").stdout == "on\n"
     assert "hush" not in shoald.tail(10_000)
 
 
@@ -229,7 +234,7 @@ def test_missing_dotenv_and_sample_password_need_a_decision(page: Page, shoald: 
     replace_files(remote, {"compose.yaml": compose(settings), ".env.example": EXAMPLE})
     inspect_repository(page, remote, {"Stack name": "typed"})
     page.get_by_label("SECRET_KEY", exact=True).fill("hush-key")
-    accept_samples = page.get_by_label("Deploy with the repository's values")
+    accept_samples = consent_checkbox(page)
     accept_samples.check()
     expect(button(page, "Connect and deploy")).to_be_disabled()
 
@@ -239,6 +244,21 @@ def test_missing_dotenv_and_sample_password_need_a_decision(page: Page, shoald: 
     expect(button(page, "Connect and deploy")).to_be_disabled()
     accept_samples.check()
     assert deploy(page, shoald, "typed") == {"DB=postgres", "SECRET_KEY=hush-key"}
+
+
+def test_first_commit_with_an_override_file_needs_consent(page: Page, shoald: Daemon, remote: Remote) -> None:
+    override = "services: {web: {environment: {DEBUG: '1'}}}"
+    replace_files(remote, {"compose.yaml": compose(), "compose.override.yaml": override})
+    inspect_repository(page, remote, {"Stack name": "debug"})
+    button(page, "Connect and deploy").click()
+    button(page, "Deploy anyway").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_role("alert")).to_contain_text("compose.override.yaml")
+    assert shoald.shoal("service", "inspect", "debug_web").returncode != 0
+
+    consent_checkbox(dialog).check()
+    button(dialog, "Deploy").click()
+    until(lambda: shoald.shoal("service", "inspect", "debug_web").returncode == 0, "the commit is deployed")
 
 
 def test_found_compose_files_can_be_selected(page: Page, remote: Remote) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.live_node import button, open_route, running_node
+from tests.dashboard.live_node import button, consent_checkbox, open_route, running_node
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
@@ -79,6 +79,57 @@ def test_stack_is_planned_deployed_updated_and_rolled_back(page: Page, shoald: D
     expect(steps.locator("ins")).to_have_text("<b>red</b>")
     deploy(page, "shop")
     assert "COLOUR=<b>red</b>" in shoald.docker(*INSPECT, "shop_web")
+
+
+def publish_database(port: int) -> str:
+    return f"services: {{db: {{image: busybox, ports: ['{port}:5432'], deploy: {{replicas: 0}}}}}}"
+
+
+def test_new_database_port_needs_consent_once(page: Page) -> None:
+    show_plan(page, "open", publish_database(15432))
+    expect(page.get_by_text("publishes PostgreSQL on port 15432")).to_have_count(1)
+    expect(button(page, "Deploy open")).to_be_disabled()
+    consent_checkbox(page).check()
+
+    show_plan(page, "open", publish_database(15433))
+    expect(page.get_by_text("publishes PostgreSQL on port 15433")).to_be_visible()
+    expect(button(page, "Deploy open")).to_be_disabled()
+    consent_checkbox(page).check()
+    button(page, "Deploy open").click()
+    expect(page.get_by_text("Deployed open (revision 1).")).to_be_visible()
+
+    show_plan(page, "open", publish_database(15433).replace("busybox", "busybox, init: true"))
+    expect(button(page, "Deploy open")).to_be_enabled()
+    expect(page.get_by_text("publishes PostgreSQL")).to_have_count(0)
+
+
+def test_stack_that_is_not_strict_only_warns(page: Page, shoald: Daemon) -> None:
+    assert shoald.shoal("stack", "strict", "off", "staging").returncode == 0
+    show_plan(page, "staging", publish_database(15434))
+    expect(page.get_by_text("publishes PostgreSQL on port 15434")).to_have_count(1)
+    expect(consent_checkbox(page)).to_have_count(0)
+    button(page, "Deploy staging").click()
+    expect(page.get_by_text("Deployed staging (revision 1).")).to_be_visible()
+
+
+def test_stop_that_appears_after_the_plan_keeps_the_edits(page: Page, shoald: Daemon, tmp_path: Path) -> None:
+    file = tmp_path / "compose.yaml"
+    file.write_text(publish_database(15435))
+    assert shoald.shoal("up", "-d", "--yes", "-f", str(file), "-p", "race").returncode == 0
+    edited = publish_database(15435).replace("busybox", "busybox, init: true")
+    show_plan(page, "race", edited)
+    expect(button(page, "Deploy race")).to_be_enabled()
+
+    file.write_text("services: {db: {image: busybox, deploy: {replicas: 0}}}")
+    assert shoald.shoal("up", "-d", "-f", str(file), "-p", "race").returncode == 0
+    button(page, "Deploy race").click()
+    expect(page.get_by_text("publishes PostgreSQL on port 15435")).to_have_count(1)
+    expect(button(page, "Deploy race")).to_be_disabled()
+    expect(page.get_by_label("Compose file")).to_have_value(edited)
+
+    consent_checkbox(page).check()
+    button(page, "Deploy race").click()
+    expect(page.get_by_text("Deployed race (revision 3).")).to_be_visible()
 
 
 def test_the_file_of_a_stack_can_be_edited(page: Page) -> None:

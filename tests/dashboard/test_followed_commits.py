@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 from tests.dashboard.browser import CHROMIUM_FLAGS, checked_pages, prepare_launcher
 from tests.dashboard.form_actions import CLUSTER
-from tests.dashboard.live_node import button, open_route, running_node
+from tests.dashboard.live_node import button, consent_checkbox, open_route, running_node
 from tests.dashboard.team import Team
 from tests.harness.daemon import Daemon
 from tests.harness.git_repository import GitRepository
@@ -90,7 +90,6 @@ def site(shoald: Daemon, tmp_path: Path) -> Iterator[Site]:
         finally:
             server.terminate()
             site.shoal("stack", "rm", "shop")
-            site.shoal("stack", "strict", "off", "shop")
 
 
 @contextmanager
@@ -229,7 +228,6 @@ def test_unreadable_repository_and_blocked_commit_have_buttons(
         open_route(page, "stacks/shop")
         expect(problem).to_contain_text("The repository of shop cannot be read.")
 
-        site.shoal("stack", "strict", "on", "shop")
         commit = site.commit("Use a value from the shell", environment={"SMTP": "${SHELL_SMTP}"})
         monkeypatch.setenv("SHELL_SMTP", "mail")
         site.shoal("up", "--wait", "--yes", "-p", "shop", "-f", str(site.repository.directory / "compose.yaml"))
@@ -239,7 +237,9 @@ def test_unreadable_repository_and_blocked_commit_have_buttons(
         button(problem, "Deploy anyway").click()
         expect(page.get_by_role("dialog")).to_contain_text("SMTP")
         expect(page.get_by_role("dialog")).not_to_contain_text("shoal ")
-        confirm(page, "Deploy anyway")
+        expect(button(page.get_by_role("dialog"), "Deploy")).to_be_disabled()
+        consent_checkbox(page).check()
+        confirm(page, "Deploy")
         expect_toast(page, f"Commit {commit} is deployed as revision 3")
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.live_node import button, open_route, running_node
+from tests.dashboard.live_node import button, consent_checkbox, open_route, running_node
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
@@ -120,16 +120,28 @@ def test_backup_that_may_not_fit_needs_a_second_confirmation(page: Page, shoald:
     page.get_by_label("Restore into a new volume").check()
     page.get_by_role("dialog").get_by_label("Name").fill("large")
     page.get_by_role("dialog").get_by_role("button", name="Restore").click()
-    expect(page.get_by_role("dialog")).to_contain_text("Warning: the backup may not fit.")
+    expect(page.get_by_role("dialog")).to_contain_text("the backup may not fit")
     assert "large" not in shoald.docker("volume", "ls", "-q")
 
     page.get_by_label("Use the disk space that is reserved for applications").check()
     with page.expect_request("**/volumes/restore") as sent:
-        button(page, "Restore anyway").click()
+        button(page.get_by_role("dialog"), "Restore").click()
     assert sent.value.post_data_json["UseReserve"]
     expect(page.get_by_text("Restored large.")).to_be_visible()
     shoald.docker("volume", "rm", "large")
     page.unroute("**/restore/plan")  # the page is shared with the next tests
+
+
+@pytest.mark.parametrize("reason", [{"MayNotFit": True}, {"MissedBackup": "a harm"}], ids=["space", "older"])
+def test_harmful_restore_in_place_needs_consent(page: Page, reason: dict[str, object]) -> None:
+    page.route("**/restore/plan", lambda route: route.fulfill(json={"Warnings": ["a harm"], **reason}))
+    open_oldest_backup(page)
+    button(page, "Replace data").click()
+    expect(page.get_by_text("a harm")).to_have_count(1)
+    expect(button(page, "Replace data")).to_be_disabled()
+    consent_checkbox(page).check()
+    expect(button(page, "Replace data")).to_be_enabled()
+    page.unroute("**/restore/plan")
 
 
 def test_restore_into_a_new_volume_stops_nothing(page: Page, shoald: Daemon) -> None:

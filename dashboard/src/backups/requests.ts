@@ -29,7 +29,8 @@ export interface RestoreRequest {
 
 export interface RestorePlan {
   Warnings?: string[];
-  MayNotFit?: boolean;
+  MissedBackup?: string; // the warning about a newer backup on another node
+  MayNotFit?: boolean; // the last warning is about space
 }
 
 interface RestoreStatus {
@@ -46,6 +47,15 @@ export async function fetchSnapshots(Target: string, Volume: string): Promise<Sn
 /** Returns what the user should know before a restore. If this request fails, the restore reports the cause. */
 export function fetchRestorePlan(request: RestoreRequest): Promise<RestorePlan> {
   return sendJson<RestorePlan>("POST", `${BACKUPS_PATH}/restore/plan`, request).catch(() => ({}));
+}
+
+/** Returns the warnings that need consent. A lack of space does only in place, where services stop first. */
+export function listRestoreHarms(
+  { Warnings = [], MissedBackup, MayNotFit }: RestorePlan,
+  isInPlace: boolean,
+): string[] {
+  const shortage = isInPlace && MayNotFit ? Warnings.at(-1) : undefined;
+  return Warnings.filter((warning) => warning === MissedBackup || warning === shortage);
 }
 
 export async function restoreAsNewVolume(request: RestoreRequest, report: ReportProgress): Promise<void> {

@@ -1,12 +1,20 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { nodes, services } from "../live";
 import type { Service } from "../state";
+import { ConsentNotice, useConsent } from "../ui/consent";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { AbsoluteTime } from "../ui/time";
 import { runWithProgress } from "../ui/toast";
 import { type Volume, toUnixSeconds } from "../volumes/cluster";
-import { type RestorePlan, type Snapshot, fetchRestorePlan, restoreAsNewVolume, restoreInPlace } from "./requests";
+import {
+  type RestorePlan,
+  type Snapshot,
+  fetchRestorePlan,
+  listRestoreHarms,
+  restoreAsNewVolume,
+  restoreInPlace,
+} from "./requests";
 
 interface Props {
   snapshot: Snapshot;
@@ -71,6 +79,8 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
   const [checked, setChecked] = useState({ request: "", plan: {} as RestorePlan });
   const plan = checked.request === JSON.stringify(request) ? checked.plan : {};
   const warnings = plan.Warnings ?? [];
+  const consent = useConsent(listRestoreHarms(plan, replaces));
+  const notes = warnings.filter((warning) => !consent.harms.includes(warning));
   const [usesReserve, setUsesReserve] = useState(false);
   const isOpen = useRef(true);
   useEffect(() => () => void (isOpen.current = false), []);
@@ -88,11 +98,11 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
     await runWithProgress(`Restoring ${name}.`, (report) => restore(confirmed, report), `Restored ${name}.`);
     onRestored();
   };
-  const action = replaces ? "Replace data" : "Restore";
   return (
     <Dialog title={`Restore ${snapshot.Volume}?`} onClose={onClose}>
       <Form
-        action={warnings.length > 0 ? `${action} anyway` : action}
+        action={replaces ? "Replace data" : "Restore"}
+        canSubmit={consent.isGiven}
         danger={replaces}
         submit={submit}
         onCancel={onClose}
@@ -135,11 +145,12 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
             </select>
           </label>
         )}
-        {warnings.map((warning) => (
-          <p key={warning} role="alert">
-            <strong>Warning:</strong> {warning}.
+        {notes.map((note) => (
+          <p key={note} role="alert">
+            <strong>Warning:</strong> {note}.
           </p>
         ))}
+        <ConsentNotice consent={consent} />
         {warnings.length > 0 && plan.MayNotFit && (
           <label class="inline">
             <input

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { chooseSecretName, followCommands, isSshUrl, variableCommands } from "./commands";
+import { chooseSecretName, followCommands, isSshUrl, strictCommands, variableCommands } from "./commands";
 
 test("commands quote text and hold no values", () => {
   expect(followCommands("shop", { URL: "git@host:shop", Branch: "a;b", Path: "", Secret: "key" })).toEqual([
@@ -12,6 +12,12 @@ test("commands quote text and hold no values", () => {
 test("the user name of an HTTPS URL is not shown", () => {
   const [command] = followCommands("shop", { URL: "https://hush@host/shop" });
   expect(command).toContain("https://NAME@host/shop");
+});
+
+test("the strict setting needs a command only if it changes", () => {
+  expect(strictCommands("shop", true, true)).toEqual([]);
+  expect(strictCommands("shop", false, true)).toEqual(["shoal stack strict off shop"]);
+  expect(strictCommands("shop", true, false)).toEqual(["shoal stack strict on shop"]);
 });
 
 test("a new secret gets an unused name", () => {

@@ -24,8 +24,10 @@ export function followCommands(stack: string, { URL, Branch, Path, User, Secret 
   return [shellCommand(["shoal", "secret", "create", Secret, isSshUrl(URL) ? "deploy-key" : "token.txt"]), follow];
 }
 
-export function strictCommand(stack: string, isStrict: boolean): string {
-  return shellCommand(["shoal", "stack", "strict", isStrict ? "on" : "off", stack]);
+/** Returns no command if the stack already has the setting. */
+export function strictCommands(stack: string, isStrict: boolean, wasStrict: boolean): string[] {
+  if (isStrict === wasStrict) return [];
+  return [shellCommand(["shoal", "stack", "strict", isStrict ? "on" : "off", stack])];
 }
 
 export function variableCommands(stack: string, values: Record<string, string>): string[] {

@@ -1,3 +1,4 @@
+import { FindingList } from "../findings/list";
 import { services } from "../live";
 import { pageUrl } from "../router";
 import { ServiceEndpoints } from "../services/endpoints";
@@ -35,6 +36,7 @@ function Progress({ details, deploy }: { details: StackDetails; deploy: Deploy |
       <ul aria-label="Deploy" aria-live="polite">
         <RevisionItem revision={deploy} title={`Build ${deploy.Build}`} />
       </ul>
+      {deploy.Status === "failed" && <FindingList stack={details.Name} />}
       {deploy.Status === "failed" && (
         <p>
           Push a correction, or change the <a href={pageUrl("stacks", details.Name, "variables")}>variables</a> and

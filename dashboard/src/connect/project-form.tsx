@@ -1,6 +1,8 @@
 import { useState } from "preact/hooks";
 import { navigate, pageUrl } from "../router";
+import { type StrictSetting, strictPath, useStackDetails } from "../stacks/history";
 import { Checkbox } from "../ui/checkbox";
+import { ConsentNotice, useConsent } from "../ui/consent";
 import { EquivalentCommand } from "../ui/copyable";
 import { useFetch } from "../ui/data-hooks";
 import { Form } from "../ui/form";
@@ -8,7 +10,7 @@ import { Notice } from "../ui/notice";
 import { PropertyList } from "../ui/property-list";
 import { type EnvUpload, importCommand } from "../variables/env-import";
 import { type Variable, variablesPath } from "../variables/requests";
-import { followCommands, strictCommand, variableCommands } from "./commands";
+import { followCommands, strictCommands, variableCommands } from "./commands";
 import { connectStack } from "./connect-stack";
 import { EnvFileBox } from "./env-file-box";
 import {
@@ -20,6 +22,7 @@ import {
   listEnvFiles,
   useEnvFiles,
 } from "./env-files";
+import { listSampleHarms, listUndoHarms } from "./harms";
 import { ProjectNotices } from "./project-notices";
 import type { InspectedRepository } from "./repository-form";
 import type { Project } from "./requests";
@@ -39,25 +42,6 @@ const trimSingleLine = (value: string): string => value.replace(/^(.*)\n$/, "$1"
 function collectValues({ project, composeFiles }: InspectedRepository, values: Values): Map<string, string> {
   const typed = project.Variables.map(({ Name }) => [Name, trimSingleLine(values.get(Name) ?? "")] as const);
   return new Map([["COMPOSE_FILE", composeFiles] as const, ...typed].filter(([, value]) => value));
-}
-
-interface SamplesProps {
-  names: string[];
-  isAccepted: boolean;
-  onChange: (isAccepted: boolean) => void;
-}
-
-function SamplePasswords({ names, isAccepted, onChange }: SamplesProps) {
-  if (!names.length) return null;
-  return (
-    <>
-      <Notice tone="warn">
-        Anyone who can read the repository knows the value of {names.join(", ")}. Enter your own now, because a database
-        keeps the password that it first starts with.
-      </Notice>
-      <Checkbox label="Deploy with the repository's values" checked={isAccepted} onChange={onChange} />
-    </>
-  );
 }
 
 function ExistingStackNotice({ project: { Name, Current } }: { project: Project }) {
@@ -85,8 +69,9 @@ export function ProjectForm(props: Props) {
   const { repository, values, onChange, envFiles, onEnvFileChange, isStrict, onStrictChange, onBack } = props;
   const { project, settings } = repository;
   const [showsValues, setShowsValues] = useState(false);
-  const [acceptedSamples, setAcceptedSamples] = useState<string[]>([]);
   const [stored, storedError] = useFetch<Variable[]>(variablesPath(project.Name));
+  const [strictSetting] = useFetch<StrictSetting>(strictPath(project.Name));
+  const [followed, followedError] = useStackDetails(project.Current ? [project.Name] : []);
 
   const files = listEnvFiles(project, envFiles);
   const reading = useEnvFiles(project, envFiles);
@@ -98,15 +83,17 @@ export function ProjectForm(props: Props) {
   ];
   const changed = Object.fromEntries([...typed].map(([name, value]) => [projectKey(name, namesInFiles), value]));
 
-  const samples = listSamplePasswords(project, { typed, dotenv });
-  const areSamplesAccepted = samples.every((name) => acceptedSamples.includes(name));
+  const consent = useConsent([
+    ...listUndoHarms(project, followed?.[0]),
+    ...listSampleHarms(listSamplePasswords(project, { typed, dotenv })),
+  ]);
   const absent = files.filter((file) => project.MissingEnvFiles.includes(file.standsInFor) && !hasContent(file));
   const needed = [
     ...absent.filter(({ isSkipped }) => !isSkipped).map(({ standsInFor }) => standsInFor),
     ...project.Variables.filter((each) => lacksRequiredValue(each, { typed, dotenv })).map(({ Name }) => Name),
   ];
-  if (!areSamplesAccepted) needed.push("a decision on the repository's passwords");
-  const isRead = stored !== null && reading.isCurrent && !reading.error;
+  if (!consent.isGiven) needed.push("a decision on the warning above");
+  const isRead = stored !== null && followed !== null && reading.isCurrent && !reading.error;
 
   const submit = async (): Promise<void> => {
     const uploads: EnvUpload[] = [...reading.uploads, ...absent.map(emptyUpload)];
@@ -133,7 +120,7 @@ export function ProjectForm(props: Props) {
       />
       {project.Exists && <ExistingStackNotice project={project} />}
       <ProjectNotices project={project} overrideRemedy={`go back and enter ${project.Files[0]} under Compose files`} />
-      {storedError && <p class="error-text">{storedError}</p>}
+      {(storedError || followedError) && <p class="error-text">{storedError || followedError}</p>}
       {files.map((file) => (
         <EnvFileBox
           key={file.standsInFor}
@@ -166,23 +153,19 @@ export function ProjectForm(props: Props) {
           onInput={(value) => onChange(variable.Name, value)}
         />
       ))}
-      <SamplePasswords
-        names={samples}
-        isAccepted={areSamplesAccepted}
-        onChange={(isAccepted) => setAcceptedSamples(isAccepted ? samples : [])}
-      />
+      <ConsentNotice consent={consent} />
       <div>
         <Checkbox label="Strict stack" checked={isStrict} onChange={onStrictChange} />
         <div class="hint">
-          Commits and scripts make the careful choice instead of only warning. For example, they neither upgrade a
-          database because its tag has moved, nor empty a password.
+          A deploy that would do harm, such as publishing a database or emptying a password, stops until you accept it.
+          If you turn this off, deploys and commits go ahead without asking, which suits staging.
         </div>
       </div>
       <EquivalentCommand
         lines={[
           ...files.filter(hasContent).map((file) => importCommand(project.Name, file)),
           ...variableCommands(project.Name, changed),
-          strictCommand(project.Name, isStrict),
+          ...strictCommands(project.Name, isStrict, strictSetting?.Strict ?? true),
           ...followCommands(project.Name, settings),
         ]}
       />

@@ -1,10 +1,9 @@
 import { signal } from "@preact/signals";
 import { useLayoutEffect, useState } from "preact/hooks";
-import { ApiError, sendJson } from "../api";
+import { ApiError } from "../api";
 import { stacks } from "../live";
 import { type PageProps, pageUrl } from "../router";
-import { session } from "../session";
-import { fetchStackDetails, stackPath } from "../stacks/history";
+import { ConsentNotice, useConsent } from "../ui/consent";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { toast } from "../ui/toast";
@@ -13,8 +12,8 @@ import { ComposeEditor } from "./editor";
 import { RevisionPicker } from "./revision-picker";
 import { PlanView } from "./plan";
 import { RolloutProgress } from "./progress";
-import { type Deployment, fetchDeployedSpecs, withRunningImages } from "./running-images";
-import { type ComposeError, type Plan, listComposeErrors } from "./steps";
+import { type PendingPlan, planDeployment, planRollback } from "./pending-plan";
+import { type ComposeError, listComposeErrors } from "./steps";
 
 /** Identifies the revision that a draft was loaded from. */
 const NO_BASE = { stack: "", revision: 0 };
@@ -22,30 +21,29 @@ const NO_BASE = { stack: "", revision: 0 };
 /** The draft is module state so that it survives navigation to other pages. `maskedText` is shown instead of `text`. */
 const draft = signal({ name: "", text: "", maskedText: "", isEdited: false, base: NO_BASE });
 
-/** A pending plan. `apply` applies it and returns the changes that were made. */
-interface PendingPlan {
-  plan: Plan;
-  apply: () => Promise<Plan>;
+interface PlanSectionProps {
+  pending: PendingPlan;
+  busy: boolean;
+  onDeploy: () => void;
 }
 
-async function planDeployment(name: string, text: string, revision: number): Promise<PendingPlan> {
-  const current = stacks.value.has(name) ? (await fetchStackDetails(name)).Revisions.at(-1) : undefined;
-  const deployed = Object.keys(current?.Contents ?? {}); // these need no file
-  const request = { name, text, deployed, revision };
-  const parsed = await sendJson<{ deployment: Deployment }>("POST", "/dashboard/project", request);
-  const deployment = withRunningImages(name, parsed.deployment, current ? await fetchDeployedSpecs(name) : []);
-  const post = (query: string): Promise<Plan> => sendJson<Plan>("POST", `${stackPath(name)}${query}`, deployment);
-  return { plan: await post("?dry-run=1"), apply: () => post("") };
-}
-
-async function planRollback(name: string, revision: number): Promise<PendingPlan> {
-  const author = session.value?.user?.name ?? "";
-  const post = (params: object): Promise<Plan> =>
-    sendJson<Plan>(
-      "POST",
-      `${stackPath(name)}/rollback?${new URLSearchParams({ to: String(revision), by: author, ...params })}`,
-    );
-  return { plan: await post({ "dry-run": "1" }), apply: () => post({}) };
+function PlanSection({ pending: { plan, passesStops }, busy, onDeploy }: PlanSectionProps) {
+  const consent = useConsent(plan.Stops ?? [], { isGivenInAdvance: passesStops });
+  return (
+    <section class="deploy-plan" aria-label="Plan">
+      <ApprovalWarning stack={plan.Name} change="a change of its images or compose files" />
+      <PlanView plan={plan} />
+      <ConsentNotice consent={consent} />
+      {passesStops && <p class="hint">This does not stop the deploy, because {plan.Name} is not strict.</p>}
+      {plan.Changed && (
+        <div class="actions">
+          <button class="primary" disabled={busy || !consent.isGiven} onClick={onDeploy}>
+            Deploy {plan.Name}
+          </button>
+        </div>
+      )}
+    </section>
+  );
 }
 
 /** Edits a compose file, plans its changes and deploys it. `?stack=NAME` starts from an existing stack. */
@@ -87,7 +85,14 @@ export default function Deploy({ query }: PageProps) {
     runAction(async () => setPendingPlan(await requestPlan()));
   const deploy = (): Promise<void> =>
     runAction(async () => {
-      const { Name, Revision } = await pendingPlan!.apply();
+      const outcome = await pendingPlan!.apply();
+      if ("stopped" in outcome) {
+        setPendingPlan(outcome.stopped);
+        toast("Nothing was changed, because the deploy would now do harm. Review the new plan.", true);
+        return;
+      }
+
+      const { Name, Revision } = outcome.applied;
       updateDraft({ isEdited: false });
       setDeployedStack(Name);
       toast(`Deployed ${Name} (revision ${Revision}).`);
@@ -183,19 +188,7 @@ export default function Deploy({ query }: PageProps) {
           </button>
         </div>
       </form>
-      {pendingPlan && (
-        <section class="deploy-plan" aria-label="Plan">
-          <ApprovalWarning stack={pendingPlan.plan.Name} change="a change of its images or compose files" />
-          <PlanView plan={pendingPlan.plan} />
-          {pendingPlan.plan.Changed && (
-            <div class="actions">
-              <button class="primary" disabled={busy} onClick={() => void deploy()}>
-                Deploy {pendingPlan.plan.Name}
-              </button>
-            </div>
-          )}
-        </section>
-      )}
+      {pendingPlan && <PlanSection pending={pendingPlan} busy={busy} onDeploy={() => void deploy()} />}
       {deployedStack && (
         <section class="deploy-plan" aria-label="Progress">
           <RolloutProgress stack={deployedStack} />

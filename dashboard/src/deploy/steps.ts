@@ -33,7 +33,9 @@ export interface Plan {
   Changed: boolean;
   Steps: PlanStep[];
   Notes: string[];
+  Stops?: string[]; // the harms that need consent
   RestoredVariables?: string[]; // the stored values that a rollback changes
+  RestoredValues?: string[]; // the other secrets and variables that it changes
   IndirectRestarts?: Record<string, number>;
 }
 

@@ -64,3 +64,14 @@ export function referencesToTag(references: readonly Reference[], repository: st
   });
   return [...new Map(matches.map((reference) => [reference.ID, reference])).values()];
 }
+
+/** Describes the removal of an image that `dependents` need. As in `shoal registry rm`, a lost rollback is only a warning. */
+export function describeImageLoss(dependents: readonly Reference[]): { text: string; harms: string[] } {
+  const listNames = (references: Reference[]): string => [...new Set(references.map(({ Name }) => Name))].join(", ");
+  const users = listNames(dependents.filter(({ Reason }) => Reason !== "rollback"));
+  const rollbacks = listNames(dependents.filter(({ Reason }) => Reason === "rollback"));
+  return {
+    text: rollbacks ? `This image is needed to roll back ${rollbacks}.` : "This image is in use.",
+    harms: users ? [`${users} will fail to start on nodes that have not pulled this image.`] : [],
+  };
+}

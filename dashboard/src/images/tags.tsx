@@ -11,7 +11,7 @@ import { runWithToast } from "../ui/toast";
 import { ConsumerList } from "../ui/consumer-list";
 import "./images.css";
 import { useEvents, useFetch } from "../ui/data-hooks";
-import { type Tag, referencesToTag } from "./registry";
+import { type Tag, describeImageLoss, referencesToTag } from "./registry";
 
 /** Lists a repository's tags and the services and stacks that need them. */
 export function Tags({ repository }: { repository: string }) {
@@ -21,25 +21,21 @@ export function Tags({ repository }: { repository: string }) {
   const consumersOf = (tag: Tag) => referencesToTag(references ?? [], repository, tag).map(referenceConsumer);
   useEvents(["service"], reloadReferences);
 
-  const describeRemoval = async (tag: Tag): Promise<string> => {
+  const describeRemoval = async (tag: Tag): Promise<{ text: string; harms?: string[] }> => {
     const image = new URLSearchParams({ name: `localhost:5000/${repository}:${tag.tag}`, registry: "1" });
-    const dependents = await getJson<Reference[]>(`${referencesPath("image")}&${image}`).then(
-      (found) => found.map(referenceConsumer),
-      () => consumersOf(tag),
+    const dependents = await getJson<Reference[]>(`${referencesPath("image")}&${image}`).catch(() =>
+      referencesToTag(references ?? [], repository, tag),
     );
-    if (dependents.length) {
-      const names = dependents.map(({ name }) => name).join(", ");
-      return `${names} will fail to start on nodes that have not pulled this image.`;
-    }
-    return consumersOf(tag).length
-      ? "The services that use this image are pinned to its digest, and keep it."
-      : "No service uses this tag.";
+    if (dependents.length) return describeImageLoss(dependents);
+    if (consumersOf(tag).length)
+      return { text: "The services that use this image are pinned to its digest, and keep it." };
+    return { text: "No service uses this tag." };
   };
 
   const remove = async (tag: Tag): Promise<void> => {
-    const text = await describeRemoval(tag);
-    if (!(await askConfirmation({ title: `Remove ${repository}:${tag.tag}?`, text, action: "Remove", danger: true })))
-      return;
+    const title = `Remove ${repository}:${tag.tag}?`;
+    const description = await describeRemoval(tag);
+    if (!(await askConfirmation({ title, ...description, action: "Remove", danger: true }))) return;
     const params = new URLSearchParams({ repository, reference: tag.tag });
     await runWithToast(
       () => sendJson("DELETE", `/shoal/v1/registry/manifests?${params}`),

@@ -15,7 +15,7 @@ import { runWithToast } from "../ui/toast";
 import { formatCount, formatBytes } from "../ui/units";
 import { NodeCharts } from "../usage/charts";
 import { NodeDisk } from "./disk";
-import { fetchDataLossWarnings, fetchDrainWarnings, updateNode } from "./requests";
+import { fetchDataLoss, fetchDrainWarnings, updateNode } from "./requests";
 
 async function drain(node: Node, running: number): Promise<void> {
   const warnings = await fetchDrainWarnings(node.id);
@@ -38,12 +38,13 @@ async function changeRole(node: Node, role: "manager" | "worker"): Promise<void>
 }
 
 async function remove(node: Node): Promise<void> {
-  const losses = await fetchDataLossWarnings(node.id);
+  const { Warnings, Notes = [] } = await fetchDataLoss(node.id);
+  const harms = Warnings.filter((warning) => !Notes.includes(warning));
   const text = [
     "The node will be removed from the cluster. To use it again, it must rejoin.",
-    ...losses.map((warning) => `Warning: ${warning}.`),
+    ...Notes.map((note) => `Warning: ${note}.`),
   ].join(" ");
-  if (!(await askConfirmation({ title: `Remove ${node.name}?`, text, action: "Remove", danger: true }))) return;
+  if (!(await askConfirmation({ title: `Remove ${node.name}?`, text, harms, action: "Remove", danger: true }))) return;
   if (await runWithToast(() => sendJson("DELETE", `/nodes/${node.id}`), `Removed ${node.name}.`))
     navigate(pageUrl("nodes"));
 }

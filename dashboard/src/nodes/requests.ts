@@ -12,12 +12,16 @@ export async function updateNode(id: string, changes: { Role?: string; Availabil
   await sendJson("POST", `/nodes/${ID}/update?version=${Version.Index}`, { ...Spec, ...changes });
 }
 
+interface DataLoss {
+  Warnings: string[];
+  Notes?: string[]; // the warnings that need no consent
+}
+
 /** Returns one warning for each volume whose latest data only this node has. */
-export const fetchDataLossWarnings = (id: string): Promise<string[]> =>
-  getJson<{ Warnings: string[] }>(`/shoal/v1/cluster/node-data/${encodeURIComponent(id)}`).then(
-    ({ Warnings }) => Warnings,
-    () => ["the node's volumes could not be checked"],
-  );
+export const fetchDataLoss = (id: string): Promise<DataLoss> =>
+  getJson<DataLoss>(`/shoal/v1/cluster/node-data/${encodeURIComponent(id)}`).catch(() => ({
+    Warnings: ["the node's volumes could not be checked"],
+  }));
 
 /** Returns one warning for each service that no other node can run, because of its platform. */
 export const fetchDrainWarnings = (id: string): Promise<string[]> =>

@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import type { Service } from "../state";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
+import { Notice } from "../ui/notice";
 import { toast } from "../ui/toast";
 import { formatCount } from "../ui/units";
 import { applyEdits, settingFields } from "./fields";
@@ -93,6 +94,7 @@ function RollbackForm({
   onClose: () => void;
 }) {
   const plan = useUpdatePlan(details, details.PreviousSpec ? details.Spec : null, "?rollback=previous");
+  const restored = typeof plan === "string" ? undefined : plan?.RestoredValues;
   const submit = async (): Promise<void> => {
     await updateService(details, details.Spec, "&rollback=previous");
     toast(`Rolling back ${service.name}.`);
@@ -100,6 +102,11 @@ function RollbackForm({
   };
   return (
     <Form action="Roll back" canSubmit={canSubmit(plan)} submit={submit} onCancel={onClose}>
+      {restored?.length ? (
+        <Notice tone="warn">
+          This restores the earlier values of {restored.join(", ")}, which may have been revoked.
+        </Notice>
+      ) : null}
       {details.PreviousSpec ? (
         <UpdateChanges plan={plan} stack={service.stack} />
       ) : (

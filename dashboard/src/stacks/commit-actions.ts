@@ -1,5 +1,4 @@
 /** Deploys a followed stack's latest commit, or cancels its build, and reports the outcome on whichever page is open. */
-import type { ComponentChildren } from "preact";
 import { sendJson } from "../api";
 import { invalidateFindings } from "../findings/store";
 import { navigate, pageUrl } from "../router";
@@ -92,9 +91,10 @@ export async function redeploy(stack: string): Promise<void> {
 }
 
 /** Does what `shoal stack sync --yes` does, unless another commit has arrived while the user read the `reason`. */
-export async function deployBlockedCommit(stack: string, commit: string, reason: ComponentChildren): Promise<void> {
+export async function deployBlockedCommit(stack: string, commit: string, reason: string): Promise<void> {
   const title = `Deploy commit ${shortCommit(commit)} anyway?`;
-  if (!(await askConfirmation({ title, text: reason, action: "Deploy anyway", danger: true }))) return;
+  const text = "A check has blocked this commit.";
+  if (!(await askConfirmation({ title, text, harms: [reason], action: "Deploy", danger: true }))) return;
   await reportingErrors(async () => {
     const latest = (await fetchBuilds(stack)).Builds.at(-1);
     if (latest?.Source.Commit !== commit) throw new Error("A newer commit has arrived, so nothing was let through.");

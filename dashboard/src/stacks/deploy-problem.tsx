@@ -2,7 +2,6 @@ import { useState } from "preact/hooks";
 import type { DeployProblem, Finding } from "../findings/finding";
 import { pageUrl } from "../router";
 import { canManage } from "../session";
-import { Message } from "../ui/message";
 import { BuildLogDialog } from "./build-log";
 import { deployBlockedCommit, deployFromGit } from "./commit-actions";
 import { shortCommit } from "./history";
@@ -40,11 +39,7 @@ export function DeployProblemView({ finding }: { finding: Finding }) {
   const [showsLog, setShowsLog] = useState(false);
   const { Subject: stack, DeployProblem: problem } = finding;
   const [headline, advice] = explainDeployProblem(finding) ?? [];
-  const reason = (
-    <p class="stacks-text">
-      <Message text={problem?.Warnings || finding.Text} />
-    </p>
-  );
+  const reason = problem?.Warnings || finding.Text;
   return (
     <div class="stacks-problem">
       <a href={pageUrl("stacks", stack)}>{headline}</a>

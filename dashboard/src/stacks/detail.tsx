@@ -69,7 +69,7 @@ function Summary({ stack, details, members }: { stack: Stack; details: StackDeta
           ["Revision", stack.revision ? [stack.revision, stack.status].filter(Boolean).join(", ") : "none"],
           ["Deployed", stack.at > 0 && <RelativeTime at={stack.at} />],
           ["Deployed by", stack.by !== details?.Follow?.URL && stack.by],
-          ["Strict", details?.Strict && "yes"],
+          ["Strict", details?.Strict === false && "off: deploys go ahead even if they would stop to prevent harm"],
         ]}
       />
       {members.length ? <ServiceTable services={members} /> : <EmptyState title="No services" />}

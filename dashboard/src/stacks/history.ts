@@ -79,6 +79,13 @@ export const LOCAL_AUTHOR = "dashboard";
 
 export const stackPath = (name: string): string => `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`;
 
+export interface StrictSetting {
+  Strict: boolean;
+}
+
+/** A stack has this setting even before its first deploy. */
+export const strictPath = (name: string): string => `${stackPath(name)}/strict`;
+
 /** `withOutput` keeps the output of failed tasks in the current revision's message. */
 export function fetchStackDetails(name: string, withOutput = false): Promise<StackDetails> {
   return getJson(`${stackPath(name)}?projects=0${withOutput ? "&output=1" : ""}`);

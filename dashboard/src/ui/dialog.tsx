@@ -1,6 +1,7 @@
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useRef } from "preact/hooks";
+import { ConsentNotice, useConsent } from "./consent";
 
 interface Props {
   title: string;
@@ -57,9 +58,12 @@ interface Confirmation {
   text: ComponentChildren;
   action: string; // label of the confirm button, naming the action
   danger?: boolean;
+  harms?: readonly string[]; // these need consent before the action can be confirmed
 }
 
-const pendingConfirmation = signal<(Confirmation & { respond: (confirmed: boolean) => void }) | null>(null);
+type PendingConfirmation = Confirmation & { respond: (confirmed: boolean) => void };
+
+const pendingConfirmation = signal<PendingConfirmation | null>(null);
 
 /** Asks the user to confirm an irreversible action: `if (await askConfirmation({...})) …`. */
 export function askConfirmation(confirmation: Confirmation): Promise<boolean> {
@@ -77,13 +81,22 @@ export function askConfirmation(confirmation: Confirmation): Promise<boolean> {
 /** Renders the confirmation dialog for `askConfirmation`. The frame mounts it once. */
 export function ConfirmationDialog() {
   const confirmation = pendingConfirmation.value;
-  if (!confirmation) return null;
+  return confirmation && <OpenConfirmation confirmation={confirmation} />;
+}
+
+function OpenConfirmation({ confirmation }: { confirmation: PendingConfirmation }) {
+  const consent = useConsent(confirmation.harms ?? []);
   return (
     <Dialog title={confirmation.title} onClose={() => confirmation.respond(false)}>
       <div class="text">{confirmation.text}</div>
+      <ConsentNotice consent={consent} />
       <div class="actions end">
         <button onClick={() => confirmation.respond(false)}>Cancel</button>
-        <button class={confirmation.danger ? "danger" : "primary"} onClick={() => confirmation.respond(true)}>
+        <button
+          class={confirmation.danger ? "danger" : "primary"}
+          disabled={!consent.isGiven}
+          onClick={() => confirmation.respond(true)}
+        >
           {confirmation.action}
         </button>
       </div>
