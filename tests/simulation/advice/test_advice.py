@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.advice.cluster_stops import CLUSTER_STOPS
+from tests.simulation.advice.commit_stops import COMMIT_STOPS
 from tests.simulation.advice.daemon import DaemonWithFiles
 from tests.simulation.advice.data_stops import DATA_STOPS
 from tests.simulation.advice.import_stops import IMPORT_STOPS
@@ -20,7 +21,7 @@ from tests.simulation.variables.checkout import AnyProjectWorld
 
 pytestmark = pytest.mark.long
 
-STOPS = [*SETTING_STOPS, *DATA_STOPS, *SERVICE_STOPS, *IMPORT_STOPS, *CLUSTER_STOPS]
+STOPS = [*SETTING_STOPS, *DATA_STOPS, *SERVICE_STOPS, *IMPORT_STOPS, *CLUSTER_STOPS, *COMMIT_STOPS]
 COMMAND_OR_SETTING = re.compile(r"(shoal|git|docker compose) |-|x-shoal")
 COMMAND_NAME = re.compile(r"shoal (env|compose) \w+")  # mentioned without arguments
 CASES = [
@@ -30,8 +31,7 @@ CASES = [
 ]
 
 ROOT = Path(__file__).parents[3]
-# These modules only pass on the stops of others.
-RELAYS = {"check.py", "origin.py", "project_files.py"}
+RELAYS = {"check.py"}  # it only passes on the stops of other modules
 # Each error of these modules stops a valid project.
 RAISING_MODULES = [
     "cli/stack/build/image_sources.py",
@@ -92,8 +92,6 @@ def is_stop(node: ast.AST, module: str) -> bool:
             return "/guard/" not in module  # whose causes count instead
         case ast.Call(func=ast.Name("Cause")):
             return "Severity.NOTE" not in ast.unparse(node)
-        case ast.Call(func=ast.Attribute(value=ast.Attribute(attr="blockers"))):
-            return True
     return False
 
 

@@ -72,7 +72,7 @@ class DirectSteps:
         elif command == "restart":
             user.do_restart("worker")
         elif "migrate" in user.file.names and user.deployed_names() == user.file.names:
-            user.shoal("compose", "run", "--detach", user.file.migrate)
+            user.shoal("compose", "run", "--detach", "--yes", user.file.migrate)
             self._target.wait(45)
 
     def do_undo_update(self, role: str) -> None:
@@ -146,7 +146,7 @@ class DirectSteps:
         if "migrate" not in file.names or not self._checks.is_settled():
             return
         before = {role: service["Spec"] for role, service in self._user.deployed().items()}
-        self._user.shoal("compose", "run", "--detach", "--no-deps", file.migrate)
+        self._user.shoal("compose", "run", "--detach", "--no-deps", "--yes", file.migrate)  # even with earlier code
         self._target.wait(45)
         after = {role: service["Spec"] for role, service in self._user.deployed().items()}
         require(before == after, "run-changes-no-service", after)

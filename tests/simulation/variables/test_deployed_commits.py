@@ -281,3 +281,22 @@ def test_run_from_an_older_clone_uses_the_deployed_image(remote: Remote) -> None
     remote.commit({"Dockerfile": "FROM scratch\nLABEL image=2\n"})
     remote.clone().shoal("up --wait")
     assert "this checkout differs from the image" in older.shoal("compose run --detach web")
+
+
+def test_run_accepts_a_build_with_other_arguments(laptop: Checkout) -> None:
+    write_build(laptop, 1)
+    laptop.shoal("compose build --build-arg VERSION=2")
+    assert "checkout" not in laptop.shoal("compose run --detach web")
+
+
+def test_only_a_new_pointer_stops_a_mount(laptop: Checkout) -> None:
+    (laptop.directory / "site").mkdir()
+    compose = "services: {web: {image: app, volumes: ['./site:/site:ro']}}"
+    laptop.write({"compose.yaml": compose, "site/release": "1", "site/fixture": POINTER})
+    assert "LFS pointers: ./site/fixture." in laptop.shoal(UP, 1)
+    laptop.shoal(f"{UP} --yes")
+    laptop.write({"site/release": "2"})
+    assert "LFS" not in laptop.shoal(UP)
+
+    laptop.write({"site/logo": POINTER})
+    assert "LFS pointers: ./site/logo." in laptop.shoal(UP, 1)

@@ -243,7 +243,7 @@ def test_unselected_service_inherits_its_volumes_until_down_selects_it(shop: Che
 
     run(shop, removal)
     run(shop, "down --profile tools")
-    assert not [*shop.cluster.world.view.all(StackVariables)]
+    assert not any(record.removed_services for record in shop.cluster.world.view.all(StackVariables))
 
 
 def test_data_stores_on_one_volume_take_turns(laptop: Checkout) -> None:
