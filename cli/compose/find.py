@@ -272,10 +272,6 @@ class ProjectLoader:
         _, files_source = self._find_compose_files()
         return bool(files_source)
 
-    @property
-    def is_named_after_directory(self) -> bool:
-        return not self._options.name and _is_named_after(self.find_name(), self.find_files().directory)
-
     def _merge_files(
         self, paths: Sequence[str], variables: ProjectVariables, *, interpolates: bool
     ) -> MergedComposeFiles:

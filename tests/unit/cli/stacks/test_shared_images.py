@@ -103,6 +103,7 @@ def test_watch_rebuild_updates_selected_consumers(
     monkeypatch.setattr(DeployedStack, "require_selection", lambda _: NO_OTHER_SERVICES)
     monkeypatch.setattr(session, "DeploymentMonitor", lambda *_: None)
     monkeypatch.setattr("cli.stack.pipeline.DeploymentSender.commit", lambda _, body: bodies.append(body))
+    monkeypatch.setattr("cli.stack.pipeline.DeploymentSender.predict_stops", lambda *_: [])
     web = {"image": "app", "build": str(tmp_path), "develop": {"watch": [{"action": "rebuild", "path": str(tmp_path)}]}}
     with session.FileWatchSession(NODE.client, make_project(web, "app", only), quiet=True) as develop:
         develop._rebuild(["web"])
