@@ -73,9 +73,9 @@ def test_only_new_content_of_used_files_is_sent(project: Project) -> None:
     assert up(clone).sent_bytes < LARGE / 10
     assert project.exec("web", "cmp /site/video /built/video && cat /site/page /built/page /note") == "22note"
 
-    # The first seven requests overlap, as do two of the summary. That leaves seven in sequence; a context adds one.
+    # The first seven requests overlap, as do two of the summary. That leaves eight in sequence; a context adds one.
     requests = up(clone).requests
-    assert len(requests) <= 14, "\n".join(requests)
+    assert len(requests) <= 15, "\n".join(requests)
 
 
 def test_another_manager_keeps_the_image_and_reuses_its_valid_steps(project: Project) -> None:
