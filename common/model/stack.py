@@ -387,12 +387,16 @@ class DeployedFile(Spec, frozen=True, kw_only=True):
 
 
 class FileSet(Spec, frozen=True, kw_only=True):
-    """Records the compose files of a project that were last deployed together, by name, and the services that this enabled."""
+    """Records the compose files of a project that were last deployed together, by name, and the services that this enabled.
+
+    `is_replaced` means that a deploy of other files has passed --remove-orphans since, so that these keep no orphan.
+    """
 
     project: ProjectIdentity
     is_named: bool = False
     files: dict[str, DeployedFile] = {}
     enabled: list[str] = []
+    is_replaced: bool = False
 
 
 class StackProject(Spec, frozen=True, kw_only=True):

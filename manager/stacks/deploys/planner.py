@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Any, Literal, NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -14,7 +14,8 @@ from common.compose.service_names import cluster_service_name
 from common.compose.sidecars import without_owners
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.ids import random_object_id
-from common.model import PinnedImage, Revision, Service, ServiceSpec, Stack, StackSpec
+from common.model import Config, Network, PinnedImage, Revision, Secret, Service, ServiceSpec, Stack, StackSpec
+from common.model.kinds import kind_noun
 from common.one_off import ONE_OFF_LABEL
 from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.tasks.reaper import service_removal_changes
@@ -75,11 +76,9 @@ from manager.stacks.volumes.detached_volumes import (
 )
 from manager.stacks.volumes.failover_blockers import find_blocked_services
 from manager.stacks.volumes.shared_volumes import check_no_second_data_store, foreign_volume_warnings
-from manager.stacks.volumes.volume_removal import is_held_by
 from manager.stacks.volumes.volumes_from import order_owners_first, with_owner_versions
 from manager.state.overlay_view import UncommittedChangesView, view_after_changes
 from manager.state.previews.previews import find_group_of_stack
-from manager.state.references import STORED_RESOURCE_TYPES, find_references
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.network_names import SpecOrigin
 from manager.state.services.rerun_decision import SkipReason, describe_skipped_jobs
@@ -352,12 +351,11 @@ class _DeployPlanner:
             if isinstance(change, PutObject) and isinstance(change.object, Service) and change.object.fallback:
                 self.planned_view.put(_without_allocated_ports(change.object))  # a rename changes its version
         self._retire_confined_versions()
-        if deployment.only:
+        if deployment.only or spared:
             return
-        if not spared:  # other files may declare a network that only containers use
-            self._remove_orphans("network", translated.networks.values(), spared)
-        self._remove_orphans("secret", self._file_requests["secrets"], spared)
-        self._remove_orphans("config", self._file_requests["configs"], spared)
+        self._remove_orphans(Network, translated.networks.values())
+        self._remove_orphans(Secret, self._file_requests["secrets"])
+        self._remove_orphans(Config, self._file_requests["configs"])
 
     def _retire_confined_versions(self) -> None:
         planned = view_after_changes(self._view, self.changes)  # unlike `planned_view`, it has the allocated ports
@@ -499,18 +497,13 @@ class _DeployPlanner:
             return without_rerun(self._view, plan, existing)
         return plan
 
-    def _remove_orphans(
-        self, kind: Literal["network", "secret", "config"], requests: Iterable[dict[str, Any]], spared: Collection[str]
-    ) -> None:
-        """Mark the objects that neither the project nor a `spared` service has. A control loop deletes them when they are unused."""
+    def _remove_orphans(self, kind: type[Any], requests: Iterable[dict[str, Any]]) -> None:
+        """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""
         names = {request["Name"].lower() for request in requests}
-        object_type: type[Any] = STORED_RESOURCE_TYPES[kind]
-        for object in self._view.all(object_type):
+        for object in self._view.all(kind):
             owned = object.spec.labels.get(STACK_LABEL) == self._stack_name and not object.pending_delete
-            if not owned or object.spec.name.lower() in names:
-                continue
-            if not any(is_held_by(each, spared) for each in find_references(self._view, kind, object.id)):
-                step = DeployPlanStep(kind=kind, name=object.spec.name, action="remove")
+            if owned and object.spec.name.lower() not in names:
+                step = DeployPlanStep(kind=kind_noun(kind), name=object.spec.name, action="remove")
                 self._add_object_plan(ObjectDeployPlan(step, (PutObject(replace(object, pending_delete=True)),)))
 
 

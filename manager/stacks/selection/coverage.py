@@ -66,7 +66,8 @@ def select_by_files(view: StoreView, name: str, command: CommandFiles, vault: Va
 
     recorded, remaining = split_file_sets(read_file_sets(stack, vault), command)
     own = {key for keys in recorded.values() for key in keys}
-    declared_elsewhere = {key for each in remaining for file in each.files.values() for key in file.declared}
+    other_files = (file for each in remaining if not each.is_replaced for file in each.files.values())
+    declared_elsewhere = {key for file in other_files for key in file.declared}
     orphans = (undeclared & own) - declared_elsewhere
     return Selection(orphans, undeclared - orphans)
 

@@ -1,7 +1,7 @@
 """Maintains `Stack.file_sets`, the record of the files that declare each service. Services are identified by compose key.
 
-A deploy replaces the entries of the files that it reads, and no others, unless --remove-orphans leaves no other file's services.
-The record is never compared with a disk, so it gives the same result from every machine.
+A deploy replaces the entries of the files that it reads, and no others. The record is never compared with a disk, so it gives the
+same result from every machine.
 """
 
 from __future__ import annotations

@@ -24,7 +24,8 @@ def group_services(sets: Sequence[FileSet], keys: Collection[str]) -> list[Stack
     groups: dict[tuple[_Indices, _Indices], list[str]] = {}
     for key in sorted(keys):
         mentioning = _find_indices(mentioned, key)
-        groups.setdefault((_find_indices(enabled, key) or mentioning, mentioning), []).append(key)
+        current = tuple(index for index in mentioning if enabled[index])  # a superseded set enables nothing
+        groups.setdefault((_find_indices(enabled, key) or mentioning, current), []).append(key)
 
     projects = []
     for (indices, _), services in groups.items():

@@ -33,17 +33,33 @@ def record_selection(
     retained = {key for revision in revised.revisions for key in revision.project.get("services", {})}
     if is_from_history or deployment.origin is None:
         enabled = list_enabled_without_files(before, deployed)
+        sets = _reinstate(sets, deployed - before.current_revision.project.get("services", {}).keys())
     else:
         own = list_enabled_services(planned, before, deployment) & deployed
         if deployment.files:
-            replaces_all = deployment.remove_orphans and not deployment.only
-            sets = with_read_files([] if replaces_all else sets, complete_command_files(before, deployment.files), own)
+            if deployment.remove_orphans and not deployment.only:
+                sets = [replace(each, is_replaced=True) for each in sets]
+            sets = with_read_files(sets, complete_command_files(before, deployment.files), own)
         enabled = sorted(own | deployed & _list_still_enabled(before, sets, others))
 
     sets = prune_file_sets(sets, retained, () if is_from_history else deployment.project["services"])
-    # A removed application keeps its project, so that the restore file that remains does not become the main one.
-    grouped = deployed | (retained & list_recorded_services(sets))
+    remembered = _list_remembered(before, has_files=deployment.files is not None)
+    grouped = deployed | (remembered & retained & list_recorded_services(sets))
     return replace(revised, file_sets=sets, enabled_services=enabled, projects=group_services(sets, grouped))
+
+
+def _reinstate(sets: Sequence[FileSet], returned: set[str]) -> list[FileSet]:
+    """Undo --remove-orphans for the sets whose services a rollback has brought back."""
+    return [replace(each, is_replaced=False) if returned & list_recorded_services([each]) else each for each in sets]
+
+
+def _list_remembered(before: Stack, *, has_files: bool) -> set[str]:
+    """A removed application keeps its project, so that a restore file that remains does not become the main one.
+
+    A deploy from files forgets the removed projects of named files, which were probably tools.
+    """
+    projects = (project for project in before.projects if not (has_files and project.has_named_files))
+    return {key for project in projects for key in project.services}
 
 
 def _list_still_enabled(before: Stack, sets: Sequence[FileSet], others: Collection[str]) -> set[str]:

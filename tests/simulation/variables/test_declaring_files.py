@@ -190,19 +190,21 @@ def test_remove_orphans_forgets_a_renamed_file(laptop: Checkout) -> None:
     assert started(laptop) == {"web"}
 
 
-def test_dropped_secret_is_removed_unless_a_staying_service_uses_it(laptop: Checkout) -> None:
-    def with_secret(key: str) -> str:
-        return f"services: {{{key}: {{image: app, secrets: [{key}]}}}}\nsecrets: {{{key}: {{environment: KEY}}}}"
+def test_other_files_secret_stays_although_no_service_mounts_it(shop: Checkout) -> None:
+    shop.write({"key": "value", "compose.yaml": APPLICATION + "secrets: {key: {file: key, name: shared}}"})
+    run(shop, "up -d")
+    run(shop, "up -d -f sharing.yaml")
+    assert [secret.spec.name for secret in shop.cluster.world.view.all(Secret) if not secret.pending_delete] == [
+        "shared"
+    ]
 
-    laptop.write({"compose.yaml": with_secret("web"), "second.yaml": f"name: shop\n{with_secret('grafana')}"})
-    laptop.shoal("env set KEY=value")
-    run(laptop, "up -d")
-    run(laptop, "up -d -f second.yaml")
-    run(laptop, "compose -f second.yaml stop")
-    write_file(laptop, "compose.yaml", "web")
-    run(laptop, "up -d")
-    secrets = laptop.cluster.world.view.all(Secret)
-    assert [secret.spec.name.startswith("shop_grafana") for secret in secrets if not secret.pending_delete] == [True]
+
+def test_rollback_of_remove_orphans_restores_what_the_other_file_declares(shop: Checkout) -> None:
+    for command in ("up -d -f sharing.yaml", "up -d -f sharing.yaml --remove-orphans", "rollback"):
+        run(shop, command)
+    write_file(shop, "sharing.yaml", "grafana")
+    run(shop, "up -d -f sharing.yaml")
+    assert started(shop) == {"web", "cache", "grafana"}
 
 
 def test_followed_commit_matches_the_unrecorded_deploy_of_a_clone(laptop: Checkout) -> None:

@@ -385,3 +385,23 @@ def test_second_files_job_reruns_with_its_independent_server(shop: Checkout) -> 
     shop.write({"second.yaml": "name: shop\nservices: {grafana: {image: app}, provision: {image: migrate}}"})
     run(shop, "up -d -f second.yaml")
     assert "provision" in list_started(shop, "compose -p shop restart")
+
+
+def test_restore_does_not_rerun_after_a_rollback_of_remove_orphans(shop: Checkout) -> None:
+    web = "web: {image: app, restart: always}"
+    shop.write({"restore.yaml": f"name: shop\nservices: {{{web}, load: {{image: migrate}}}}"})
+    for command in ("up -d -f restore.yaml", "up -d -f restore.yaml --remove-orphans", "rollback"):
+        run(shop, command)
+    assert "load" not in list_started(shop, "compose -p shop restart")
+
+
+@pytest.mark.parametrize(
+    "between", [["up -d -f seed.yaml", "down -f seed.yaml"], ["up -d -f production.yaml -f debug.yaml"]]
+)
+def test_named_files_stay_the_main_project_after_a_temporary_file(laptop: Checkout, between: list[str]) -> None:
+    services = "db: {image: app, restart: always}, bot: {image: app, depends_on: [db]}"
+    laptop.write({"production.yaml": f"name: shop\nservices: {{{services}}}", "seed.yaml": SECOND_FILE})
+    laptop.write({"debug.yaml": "services: {bot: {user: debug}}"})
+    for command in ("up -d -f production.yaml", *between, "up -d -f production.yaml", "compose -p shop stop bot"):
+        run(laptop, command)
+    assert "bot" in list_started(laptop, "compose -p shop start")
