@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.compose.find import ComposeProject, ProjectLoader, with_dependencies
+from cli.compose.find import ComposeProject, ProjectLoader
 from cli.escape import echo
 from cli.names.actions import StartScope, fetch_skipped_jobs, report_skipped_jobs
 from cli.names.dependencies import find_dependents, find_restart_dependents
@@ -90,13 +90,8 @@ class ServiceSelector:
             echo(describe_unselected(orphans), err=True)
 
     def select_dependents(self, named: Sequence[Service]) -> list[Service]:
-        """Return the services that `down` removes with the `named` ones. For an enabled service, the files decide that."""
-        excluded = {*self.selection["Others"]}
-        if self._loader.has_files and self._project:
-            compose = self._project.compose
-            keys = _list_keys(named)
-            excluded |= {key for key in compose["services"] if keys.isdisjoint(with_dependencies(compose, [key]))}
-        return find_dependents(named, (each for each in self._services if _project_key(each) not in excluded))
+        """Return the services that `down` removes with the `named` ones. As in Compose, a command with files removes none."""
+        return [] if self._loader.has_files else find_dependents(named, self._services)
 
     def list_selected_keys(self) -> list[str] | None:
         """Return the services that Compose would remove, whether or not they are deployed. None stands for all."""

@@ -118,11 +118,6 @@ def orphan_can_be_named(check: Check, node: NodeHistory) -> bool:
     return check.aspect == "exit code" or check.service in orphans
 
 
-def dependent_is_removed(check: Check, node: NodeHistory) -> bool:
-    is_dependent = not node.command.named.isdisjoint(node.before.dependencies.get(check.service, ()))
-    return node.command.verb == "down" and check.shoal == "absent" and is_dependent and node.is_covered(check.service)
-
-
 def dependency_is_not_started(check: Check, node: NodeHistory) -> bool:
     command = node.command
     if command.verb != "restart" or not command.named:
@@ -456,9 +451,6 @@ DIFFERENCES = (
         "compose-commands.md",
         "An orphan can also be named.",
         diverges=True,
-    ),
-    Difference(
-        dependent_is_removed, ("state",), "stacks.md", "That service and those that depend on it", diverges=True
     ),
     Difference(
         dependency_is_not_started,

@@ -45,6 +45,7 @@ COVERAGE_ERRORS = {  # with the aspect that differed
     f"edit copy web; compose up -d; write; {_SECOND_UP}": "state",
     f"edit include db; compose up -d; write; {_SECOND_UP}": "state",
     f"edit publish web 0; edit publish monitor 0; compose up -d; write; {_SECOND_UP}": "state",
+    "edit depend web db; compose up -d; write; compose down db": "state",
     "edit drop web; compose -f compose.yaml -f compose.test.yaml up -d; write; compose up -d": "state",
     "edit mount db /data data; edit seed data; edit restore-file db; edit drop web; compose up -d; "
     "compose -f restore.yaml up -d; write; compose -p @ start": "job of a restore file",

@@ -146,7 +146,7 @@ class SeveralFilesGenerator(StepGenerator):
         self._add_edit({f"depend {{any_service}} {service}": 1})
         self._deploy_both()
 
-        self._add_file_command({"down": 2, "down -v": 3, "stop": 2, "kill": 1, "rm -f -s": 1, f"down {service}": 1})
+        self._add_file_command({"down": 2, "down -v": 3, "stop": 2, "kill": 1, "rm -f -s": 1, f"down {service}": 2})
         while self._happens(0.5):
             self._add_file_command(COMMANDS)
 

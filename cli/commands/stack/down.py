@@ -59,8 +59,9 @@ def down(
 ) -> None:
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
-    Succeeds if the stack does not exist. If you name services, they and their dependents are removed, and with -v the volumes that
-    only the named services use. Services of other compose files stay with what they depend on, and on a development node so do orphans.
+    Succeeds if the stack does not exist. If you name services, they are removed, and with -v the volumes that only they use. Their
+    dependents are removed too if no compose file is read, as with -p without -f. Services of other compose files stay with what they
+    depend on, and on a development node so do orphans.
 
     On a terminal, asks first if the node is remote and not for development, unless you pass --yes, --context or -H, or set
     SHOAL_HOST. -v asks before it deletes a remote cluster's volumes, unless you pass --yes.
