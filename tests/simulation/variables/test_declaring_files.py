@@ -108,11 +108,10 @@ def test_name_of_another_files_service_is_rejected(shop: Checkout, verb: str) ->
     assert "web" not in started(shop)
 
 
-@pytest.mark.parametrize(("web", "is_kept"), [("{image: app}", True), ("{image: app, depends_on: [cache]}", False)])
-def test_down_takes_the_dependents_from_the_files(shop: Checkout, web: str, is_kept: bool) -> None:
-    shop.write({"compose.yaml": f"services: {{web: {web}, cache: {{image: app}}}}"})
-    run(shop, "down cache")
-    assert ("web" in started(shop)) == is_kept
+@pytest.mark.parametrize(("command", "remaining"), [("down", {"web", "migrate"}), ("down -p shop", {"migrate"})])
+def test_down_removes_dependents_only_without_files(shop: Checkout, command: str, remaining: set[str]) -> None:
+    run(shop, f"{command} cache")
+    assert started(shop) == remaining
 
 
 def test_clash_changes_nothing_and_its_advice_removes_only_that_service(shop: Checkout) -> None:

@@ -51,7 +51,7 @@ def requests(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> set[str]:
         ("compose -f test.yaml down -v --remove-orphans", "web", "shop_rows shop_socket`"),
         ("down -v -f test.yaml web", "web", "service shop_db needs it"),
         ("down -v -f compose.yaml -f secrets.yaml", "rows socket db web", ""),
-        ("down -v db", "rows db", "volume rm --cluster shop_socket`"),
+        ("down -v db", "rows db", "service shop_web needs it"),
         ("down -v tool", "reports tool", "service shop_db needs it"),
         ("compose rm -fsv", "db web", ""),
         ("down -v -p shop", "rows socket dumps reports unused *", ""),

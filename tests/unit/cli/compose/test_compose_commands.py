@@ -253,7 +253,7 @@ def test_down_includes_dependents_and_pre_start_jobs(daemon: FakeDaemon, monkeyp
     monkeypatch.setattr(teardown, "_remove_within_scope", record)
     databases = [service("db", "db-pre_start-0"), service("db-pre_start-0"), service("cache")]
     daemon.responses["GET /services"] = json_response([service("proxy", "web"), service("web", "db"), *databases])
-    assert run_command_line(["compose", "down", "-v", "db"]) == 0
+    assert run_command_line(["compose", "-p", "shop", "down", "-v", "db"]) == 0
     assert removals == [(["shop_web", "shop_proxy"], ["shop_db", "shop_db-pre_start-0"])]
 
 

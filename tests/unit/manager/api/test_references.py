@@ -142,17 +142,21 @@ async def test_down_keeps_a_volume_that_another_stack_needs_for_a_rollback(manag
     assert not deleted_volumes(manager)
 
 
+def from_directory(directory: str, *services: str) -> dict[str, Any]:
+    files = {"Project": {"Directory": directory}, "Services": {"compose.yaml": services}}
+    return {"Files": files, "Origin": {"Directory": directory}}
+
+
 async def test_project_in_a_directory_of_the_same_name_leaves_the_other_one_alone(manager: Api) -> None:
-    await deploy(manager, {"db": {"volumes": ["rows:/d"]}}, volumes={"rows": {}}, Directory="/a/shop", KeepOrphans=True)
+    await deploy(manager, {"db": {"volumes": ["rows:/d"]}}, volumes={"rows": {}}, **from_directory("/a/shop", "db"))
     blog = {"blog": {"volumes": ["posts:/d"]}}
     for _ in range(2):
-        (note,) = await deploy(manager, blog, volumes={"posts": {}}, Directory="/b/shop", KeepOrphans=True)
-        assert note.startswith("keeping db of stack shop, deployed from /a/shop")
+        (note,) = await deploy(manager, blog, volumes={"posts": {}}, **from_directory("/b/shop", "blog"))
+        assert note.startswith("leaving db alone")
     await manager.call("DELETE", SHOP, volumes="1", directory="/b/shop", services="blog")
     assert (service_names(manager), deleted_volumes(manager)) == ({"shop_db"}, {"shop_posts"})
     assert not any(network.pending_delete for network in manager.store.view().all(Network))
-    _, plan = await manager.call("DELETE", SHOP, volumes="1", directory="/moved/shop", services="db")
-    assert plan["Notes"] == ["removing db of stack shop, deployed from /a/shop"]
+    await manager.call("DELETE", SHOP, volumes="1", directory="/moved/shop", services="db")
     assert (service_names(manager), "shop_rows" in deleted_volumes(manager)) == (set(), True)
 
 
@@ -174,7 +178,7 @@ async def test_stack_reports_the_files_of_its_last_deploy(manager: Api) -> None:
 
 
 async def test_down_from_another_directory_keeps_an_unmounted_volume_of_the_first_project(manager: Api) -> None:
-    await deploy(manager, {"db": {}}, volumes={"archive": {}}, Directory="/a/shop", KeepOrphans=True)
+    await deploy(manager, {"db": {}}, volumes={"archive": {}}, **from_directory("/a/shop", "db"))
     await manager.call("DELETE", SHOP, volumes="1", directory="/b/shop", services="blog")
     assert (service_names(manager), deleted_volumes(manager)) == ({"shop_db"}, set())
 
@@ -183,8 +187,8 @@ async def test_down_from_another_directory_keeps_an_unmounted_volume_of_the_firs
 async def test_orphans_are_removed_from_the_same_directory_or_on_request(
     manager: Api, directory: str, keep: bool
 ) -> None:
-    await deploy(manager, {"db": {}, "web": {}}, Directory="/a/shop", KeepOrphans=True)
-    await deploy(manager, {"web": {}}, Directory=directory, KeepOrphans=keep)
+    await deploy(manager, {"db": {}, "web": {}}, **from_directory("/a/shop", "db", "web"))
+    await deploy(manager, {"web": {}}, **from_directory(directory, "web"), RemoveOrphans=not keep)
     assert service_names(manager) == {"shop_web"}
 
 
