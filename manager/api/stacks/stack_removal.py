@@ -18,6 +18,7 @@ from common.service_selection import describe_unselected
 from manager.api.base import Endpoints
 from manager.stacks.checkouts.former_sources import record_service_removal, record_stack_removal
 from manager.stacks.plans.plan import DeployPlanStep
+from manager.stacks.removal.kept_services import find_kept_services, with_selection
 from manager.stacks.removal.request import StackRemovalRequest
 from manager.stacks.removal.service_removal import plan_service_removal
 from manager.stacks.removal.teardown import (
@@ -27,7 +28,6 @@ from manager.stacks.removal.teardown import (
     remove_in_order,
 )
 from manager.stacks.removal.unselected_services import with_unselected_services
-from manager.stacks.selection.kept_services import find_kept_services, with_selection
 from manager.stacks.services.renames import stack_services_by_id
 from manager.stacks.volumes.kept_volumes import (
     describe_kept_anonymous_volumes,

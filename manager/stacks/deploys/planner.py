@@ -122,14 +122,12 @@ def plan_deploy(
     """
     requested = prepared.deployment
     is_from_history = bool(restored) or keeps_release
-    staying = StayingServices() if is_from_history else find_staying_services(view, prepared.name, requested, vault)
-    prepared = _limit_to_affected_services(view, prepared, staying)
+    prepared, staying = _limit_to_affected_services(view, prepared, vault, is_from_history=is_from_history)
     if find_group_of_stack(view, prepared.name) and not (restored or live_specs):
         from manager.stacks.preview_conflicts.report import check_preview_conflicts  # it loads a YAML library
 
         check_preview_conflicts(view, prepared)
-    if not is_from_history:
-        check_no_clashes(view, prepared, staying.undeclared)
+    check_no_clashes(view, prepared, staying.undeclared)
     prepared = apply_moved_tag_policy(view, prepared)
     prepared = prepared._replace(services={**prepared.services, **live_specs})
     prepared = nest_project_volumes(view, prepared, is_rollback=bool(restored))
@@ -151,10 +149,10 @@ def plan_deploy(
     )
     if planner.errors:
         raise DeployRejected(planner.errors)
-    if not restored:
-        check_no_second_data_store(view, name, prepared.services)
     if restored:
         planner.changes = release_restored_services(planner.planned_view, planner.changes)
+    else:
+        check_no_second_data_store(view, name, prepared.services)
     planner.changes, maintenance_notes = carry_over_maintenance(view, planner.planned_view, name, planner.changes)
 
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
@@ -232,13 +230,17 @@ def _is_edit_of_checkout(view: StoreView, prepared: PreparedDeployment) -> bool:
 
 
 def _limit_to_affected_services(
-    view: StoreView, prepared: PreparedDeployment, staying: StayingServices
-) -> PreparedDeployment:
+    view: StoreView, prepared: PreparedDeployment, vault: Vault, *, is_from_history: bool
+) -> tuple[PreparedDeployment, StayingServices]:
+    staying = StayingServices()
+    if not is_from_history:
+        staying = find_staying_services(view, prepared.name, prepared.deployment, vault)
+
     prepared = keep_services_with_bind_mounts(view, keep_legacy_service_specs(view, prepared))
     if prepared.deployment.only and not prepared.translated.errors:
         prepared = limit_to_selected_services(view, prepared)
     spared = {cluster_service_name(prepared.name, key) for key in staying.keys}
-    return prepared._replace(spared=spared.union(prepared.spared))
+    return prepared._replace(spared=spared.union(prepared.spared)), staying
 
 
 def _describe_blocked_failovers(planned: StoreView, stack: Stack, prepared: PreparedDeployment) -> dict[str, str]:
