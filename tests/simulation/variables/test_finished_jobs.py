@@ -144,7 +144,7 @@ def test_canceled_job_stays_stopped(shop: Checkout, stop: str) -> None:
     assert not shop.service("adminer").get("Stopped")
 
     run(shop, "up -d")
-    for command in ("env set KEY=second --apply", "rollback", "compose -p shop stop", "compose -p shop start"):
+    for command in ("env set KEY=second --apply", "rollback --yes", "compose -p shop stop", "compose -p shop start"):
         assert "importer" not in list_started(shop, command), command
     assert list_started(shop, "compose start importer") == {"importer"}
 
@@ -255,7 +255,7 @@ def test_rollback_undoes_a_secrets_value_that_an_inactive_job_shares(laptop: Che
         laptop.shoal(f"env set KEY={value}")
         run(laptop, "up -d")
 
-    assert list_started(laptop, "rollback") == {"app"}
+    assert list_started(laptop, "rollback --yes") == {"app"}
     assert laptop.stored() == {"KEY": "good"}
     assert laptop.container("restore")["Secrets"][0]["SecretID"] == job_secrets[0]["SecretID"]
     assert list_started(laptop, "up -d") == set()

@@ -128,7 +128,7 @@ def test_references_in_a_groups_file_follow_the_preview(laptop: Checkout, file: 
     laptop.shoal(UP)
     assert environment(laptop)["URL"] == "group@1.preview.internal"
 
-    for undo in ("rollback shop-pr-1", "env unset -p shop-pr-1 KEY --apply"):
+    for undo in ("rollback --yes shop-pr-1", "env unset -p shop-pr-1 KEY --apply"):
         laptop.shoal("env set -p shop-pr-1 KEY=own --apply")
         assert environment(laptop)["URL"] == "own@1.preview.internal"
         assert own_names(laptop) == ["KEY"]
@@ -136,7 +136,7 @@ def test_references_in_a_groups_file_follow_the_preview(laptop: Checkout, file: 
         assert environment(laptop)["URL"] == "group@1.preview.internal"
         assert own_names(laptop) == []
 
-    laptop.shoal("rollback shop-pr-1")
+    laptop.shoal("rollback --yes shop-pr-1")
     assert own_names(laptop) == ["KEY"]
 
 

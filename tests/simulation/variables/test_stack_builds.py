@@ -40,7 +40,8 @@ def test_build_of_other_files_is_skipped(laptop: Checkout, command: str, release
     check_out(laptop, release)
     image = laptop.container()["Image"]
 
-    output = laptop.shoal("compose run --detach web")
+    output = laptop.shoal("compose run --yes --detach web")
+    assert ("lacks this checkout's changes" in output) == (release == 3)
     assert f"using the deployed {image}" in output
     assert deployed(laptop, output.split()[-1]) == 1
     assert f"using {image}, because another stack" in laptop.shoal("up --wait --no-build")
@@ -60,7 +61,8 @@ def test_build_of_the_same_files_is_promoted(laptop: Checkout, clone: Checkout, 
 
 def test_run_does_not_migrate_to_what_staging_has_deployed(laptop: Checkout) -> None:
     stage(laptop, 2)
-    assert deployed(laptop, laptop.shoal("compose run --detach web").split()[-1]) == 1
+    assert "lacks this checkout's changes" in laptop.shoal("compose run --detach web", 1)
+    assert deployed(laptop, laptop.shoal("compose run --yes --detach web").split()[-1]) == 1
 
 
 @each_staging_build
