@@ -89,6 +89,7 @@ def _fields_json(revision: Revision, *, with_project: bool) -> RevisionJson:
         service_files=[],
         published_names={},
         pruned_builds=[],
+        project_deploys=[],
         error="",
         progress=progress,
     )
