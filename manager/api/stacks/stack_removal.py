@@ -19,11 +19,8 @@ from manager.api.base import Endpoints
 from manager.stacks.checkouts.former_sources import record_service_removal, record_stack_removal
 from manager.stacks.deploys.footprints import with_removed_footprints
 from manager.stacks.plans.plan import DeployPlanStep
-<<<<<<< HEAD
 from manager.stacks.removal.former_deploys import with_former_deploys
-=======
 from manager.stacks.removal.kept_services import find_kept_services, with_selection
->>>>>>> main
 from manager.stacks.removal.request import StackRemovalRequest
 from manager.stacks.removal.service_removal import plan_service_removal
 from manager.stacks.removal.teardown import (
