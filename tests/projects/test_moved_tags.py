@@ -61,7 +61,7 @@ def test_official_image_with_data_is_kept_until_a_pull(hub: Lab, project: Projec
         publish(hub, "library/cache", version, Volumes={"/data": {}})
         notes = deploy(project)
     assert versions(project, "db", "bound", "cache", "eager", "web") == [1, 1, 1, 2, 1]
-    assert "`shoal up --pull always db" in notes
+    assert "`shoal up --pull always --no-deps db" in notes
     assert "service eager: store:latest has moved from" in notes
     assert project.try_shoal("plan").returncode == 0
     assert project.compose("run", "--rm", "db", "sh", "-c", "echo $VERSION") == "1"
@@ -94,7 +94,7 @@ def test_image_of_any_publisher_is_kept_even_if_the_stack_is_not_strict(hub: Lab
     for version in (1, 2):
         publish(hub, image, version)
         notes = deploy(project)
-    assert "`shoal up --pull always db" in notes
+    assert "`shoal up --pull always --no-deps db" in notes
     assert project.try_shoal("plan").returncode == 0
     assert project.compose("run", "--rm", "web", "sh", "-c", "echo $VERSION") == "1"
     project.shoal("env", "set", "MODE=1", "--apply")

@@ -45,7 +45,7 @@ class MovedTag(NamedTuple):
         names = " ".join((self.key, *followers))
         return (
             f"service {self.key} has data, so it keeps {_shorten(self.old)}, although {self.reference.familiar_reference} is "
-            f"now {_shorten(self.new)}: to upgrade, run `shoal up --pull always {names}`"
+            f"now {_shorten(self.new)}: to upgrade, run `shoal up --pull always --no-deps {names}`"
         )
 
 

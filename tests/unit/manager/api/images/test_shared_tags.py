@@ -106,7 +106,7 @@ async def test_stack_that_is_not_strict_keeps_its_image_and_names_the_newer_one(
     assert not plan["Changed"]
     assert (
         f"service app has data, so it keeps {'1' * 12}, although gitea/gitea:latest is now {'2' * 12}: "
-        "to upgrade, run `shoal up --pull always app migrate`"
+        "to upgrade, run `shoal up --pull always --no-deps app migrate`"
     ) in plan["Notes"]
 
 
