@@ -18,6 +18,7 @@ from cli.stack.run.files import CopiedPath
 from common.compose.mount_syntax import expand_short_mount_syntax
 from common.compose.names import StackContext
 from common.compose.values import as_bool, as_list, as_str, as_str_list
+from common.compose.volume_options import REPLACES
 from common.composefile.load import MergedComposeFiles
 
 Mount = dict[str, Any]  # in the long syntax
@@ -80,7 +81,7 @@ class RunMounts:
             if name in keys:
                 mount = {**mount, "source": keys[name]}
             else:
-                self.volumes[name] = {"name": name}
+                self.volumes[name] = {"name": name, "x-shoal": {REPLACES: _target(mount)}}  # it may start empty
         self.mounts.append(mount)
 
     def _add_path(self, mount: Mount) -> None:

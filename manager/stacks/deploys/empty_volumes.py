@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import posixpath
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from common.compose.names import StackContext
@@ -77,6 +77,8 @@ def _is_unreported(view: StoreView, stack: str, name: str) -> bool:
 
 
 class ReplacementFinder:
+    """`prepared` has all services of the project, including those that the command does not select."""
+
     def __init__(
         self, view: StoreView, planned: StoreView, prepared: PreparedDeployment, deployed: DeployedFootprints
     ) -> None:
@@ -91,17 +93,25 @@ class ReplacementFinder:
         before = find_service_specs(view, prepared.name)
         self._removed = {key: spec for key, spec in before.items() if key not in staying}
 
-    def find(self, detachments: Iterable[Detachment]) -> list[Replacement]:
-        """Return the replacements that `replaces` does not accept."""
-        found = [*self._find_replaced_mounts(), *self._find_replaced_anonymous_volumes(detachments)]
+    def find(
+        self, updated: Collection[str], started: Iterable[ServiceSpec], detachments: Iterable[Detachment] = ()
+    ) -> list[Replacement]:
+        """Return the replacements that `replaces` does not accept.
+
+        They are those of the `updated` services, and those whose new volume a `started` spec creates, after which nothing would stop.
+        """
+        created = {mount.source for spec in started for mount in list_mounts(spec) if not mount.anonymous}
+        found = [*self._find_replaced_mounts(updated, created), *self._find_replaced_anonymous_volumes(detachments)]
         return [each for each in found if not self._is_accepted(each)]
 
-    def _find_replaced_mounts(self) -> Iterator[Replacement]:
+    def _find_replaced_mounts(self, updated: Collection[str], created: Collection[str]) -> Iterator[Replacement]:
         for key, spec in self._prepared.services.items():
             footprint = self._deployed.find(key) or self._find_predecessor(spec)
             mounts = _index_mounts(spec)
             for target, old in footprint.data_mounts.items():
                 for new in _find_mounts_in_place(mounts, target):
+                    if key not in updated and new.source not in created:
+                        continue
                     if new.source == old or self._is_checked_by_client(old, new):
                         continue
                     if self._starts_empty(spec, new) and self._has_data(old):
@@ -162,7 +172,7 @@ class ReplacementFinder:
 
     def _is_accepted(self, replacement: Replacement) -> bool:
         accepted = {posixpath.normpath(name) for name in self._list_replaced(replacement)}
-        names = {replacement.old, _name_in_file(self._stack, replacement)}
+        names = {replacement.old, replacement.new.target, _name_in_file(self._stack, replacement)}
         return not accepted.isdisjoint(map(posixpath.normpath, names))
 
     def _list_replaced(self, replacement: Replacement) -> Iterator[str]:

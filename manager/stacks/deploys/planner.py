@@ -123,6 +123,7 @@ def plan_deploy(
     A rollback passes its target as `restored`. With `keeps_release`, project files stay as they are, and skipped migrations stay skipped.
     The services in `live_specs` get those specs instead of the project's (manager/stacks/deploys/live_specs.py).
     """
+    whole = prepared
     requested = prepared.deployment
     is_from_history = bool(restored) or keeps_release
     prepared, staying = _limit_to_affected_services(view, prepared, vault, is_from_history=is_from_history)
@@ -196,7 +197,7 @@ def plan_deploy(
     notes += canary_warnings(planner.planned_view, prepared, planner.steps)
     image_volumes = deployment.image_volumes
     detachments = [*find_detachments(view, planner.planned_view, name, image_volumes, is_rollback=bool(restored))]
-    stops = Stops() if is_from_history else find_deploy_stops(view, planner.planned_view, prepared, detachments)
+    stops = Stops() if is_from_history else find_deploy_stops(view, planner.planned_view, prepared, whole, detachments)
     notes += describe_detached_data(each for each in detachments if each not in stops.detachments)
     planner.changes += record_returning_volumes(planner.planned_view, name, image_volumes)
     if revised != stack:
@@ -286,6 +287,7 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
         raise DeployRejected(prepared.translated.errors)
     if len(prepared.deployment.only) != 1 or (key := prepared.deployment.only[0]) not in prepared.services:
         raise InvalidArgument("a one-off command requires exactly one service of the project in Only")
+    whole = prepared
     prepared = restrict_to_selected_services(keep_services_with_bind_mounts(view, prepared))
     # A one-off command has to name its service, so that is no request for a newer release than its server has.
     prepared = prepared._replace(deployment=replace(prepared.deployment, dependencies=[key]))
@@ -302,7 +304,7 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
     revision = stack.current_revision.number if stack else 0
     notes = [*describe_outdated_networks(view, prepared.translated.networks.values())]
     plan = DeployPlan(name=prepared.name, revision=revision, changed=True, steps=planner.steps, notes=notes)
-    return PlannedDeploy(replace(plan, stops=find_one_off_stops(view, requested)), planner.changes)
+    return PlannedDeploy(replace(plan, stops=find_one_off_stops(view, requested, whole)), planner.changes)
 
 
 class _DeployPlanner:

@@ -42,16 +42,23 @@ class Stops(NamedTuple):
 
 
 def find_deploy_stops(
-    view: StoreView, planned: StoreView, prepared: PreparedDeployment, detachments: Sequence[Detachment]
+    view: StoreView,
+    planned: StoreView,
+    prepared: PreparedDeployment,
+    whole: PreparedDeployment,
+    detachments: Sequence[Detachment],
 ) -> Stops:
+    """`whole` also has the services that the deploy does not select."""
     deployment = prepared.deployment
     if is_development_cluster(view) or deployment.keep_networks:  # the latter marks `stack deploy`
         return Stops()
 
-    deployed = find_deployed_footprints(view, prepared)
+    whole = whole._replace(services=whole.services | prepared.services)
+    deployed = find_deployed_footprints(view, whole)
     replacements = []
     if not deployment.renew_volumes:
-        replacements = ReplacementFinder(view, planned, prepared, deployed).find(detachments)
+        finder = ReplacementFinder(view, planned, whole, deployed)
+        replacements = finder.find(prepared.services, prepared.services.values(), detachments)
     replacing = {each.new.source for each in replacements}
     ignored = [text for name, text in find_ignored_backup_stops(view, prepared).items() if name not in replacing]
 
@@ -67,12 +74,17 @@ def find_deploy_stops(
     )
 
 
-def find_one_off_stops(view: StoreView, prepared: PreparedDeployment) -> list[str]:
-    """A one-off command replaces no mount and starts no schedule, but it can publish ports and create volumes."""
+def find_one_off_stops(view: StoreView, prepared: PreparedDeployment, whole: PreparedDeployment) -> list[str]:
+    """A one-off command updates no service and starts no schedule, but it can publish ports and create volumes."""
     if is_development_cluster(view):
         return []
-    ports = find_database_port_stops(prepared, find_deployed_footprints(view, prepared))
-    return [*dict.fromkeys(ports), *find_ignored_backup_stops(view, prepared).values()]
+
+    deployed = find_deployed_footprints(view, whole)
+    replacements = ReplacementFinder(view, view, whole, deployed).find((), prepared.services.values())
+    texts = [*find_database_port_stops(prepared, deployed)]
+    texts += describe_replacements(prepared.name, replacements)
+    texts += find_ignored_backup_stops(view, prepared).values()
+    return [*dict.fromkeys(texts)]
 
 
 def check_stops_accepted(plan: DeployPlan, deployment: Deployment) -> None:

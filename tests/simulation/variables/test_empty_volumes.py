@@ -157,3 +157,24 @@ def test_anonymous_volume_stops_only_with_data_and_is_named_once(laptop: Checkou
     write(laptop, "'pgdata:/db/data'", "pgdata: {}")
     assert laptop.shoal("up -d", code=int(has_data)).count("0123abcd") == int(has_data)
     assert laptop.shoal("up -d --yes").count("0123abcd") == int(has_data)
+
+
+def write_sharers(laptop: Checkout, volume: str) -> None:
+    mount = f"volumes: ['{volume}:/db/data']"
+    services = f"db: {{image: db, {mount}}}, tool: {{image: migrate, profiles: [tools], {mount}}}"
+    laptop.write({"compose.yaml": f"services: {{{services}, web: {{image: app}}}}\nvolumes: {{{volume}: {{}}}}"})
+
+
+@pytest.mark.parametrize("command", ["compose run --detach db", "compose run --detach tool", "up -d tool"])
+def test_command_that_would_create_the_new_volume_first_stops(shop: Checkout, command: str) -> None:
+    write_sharers(shop, "pgdata")
+    assert shop.shoal(command, code=1).count(HARM) == 1
+    assert HARM in shop.shoal("up -d", code=1)
+
+
+@pytest.mark.parametrize(
+    "command", ["up -d web", "compose run --detach web", "compose run --detach -v scratch:/db/data db"]
+)
+def test_command_that_does_not_create_the_new_volume_passes(shop: Checkout, command: str) -> None:
+    write_sharers(shop, "pgdata")
+    assert HARM not in shop.shoal(command)

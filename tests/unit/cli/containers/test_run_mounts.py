@@ -76,7 +76,7 @@ def test_system_or_missing_path_is_mounted_from_the_node(source: str) -> None:
 
 def test_undeclared_volume_has_its_literal_name() -> None:
     mounts = resolve("spare:/media", "shop_cache:/full", "cache:/short")
-    assert mounts.volumes["spare"] == {"name": "spare"}
+    assert mounts.volumes["spare"] == {"name": "spare", "x-shoal": {"replaces": "/media"}}
     assert [mount["source"] for mount in mounts.mounts if mount["target"] == "/media"] == ["spare"]
     assert sources(mounts)["/full"] == sources(mounts)["/short"] == "cache"
 
