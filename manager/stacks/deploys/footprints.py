@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from common.compose.service_names import compose_service_key, display_service_name
+from common.compose.service_names import cluster_service_name, compose_service_key, display_service_name
 from common.model import ContainerSpec, Deployment, ServiceSpec, StackVariables
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
 from common.model.variables import ServiceFootprint
@@ -47,9 +47,16 @@ def find_deployed_footprints(view: StoreView, prepared: PreparedDeployment) -> D
     current = {key: describe_footprint(spec) for key, spec in specs.items()}
 
     record = find_variables_record(view, prepared.name)
-    removed = {**record.footprints} if record else {}
+    removed = _without_outdated(view, prepared.name, record.footprints if record else {})
     removed |= _find_in_revision(view, prepared.name, prepared.services.keys() - current.keys())
     return DeployedFootprints(current, {key: each for key, each in removed.items() if key not in current})
+
+
+def _without_outdated(view: StoreView, name: str, footprints: Footprints) -> Footprints:
+    """Drop the records of services that a deploy has removed, because they ran again after their record was written."""
+    stack = find_stack(view, name)
+    outdated = {each.name for each in stack.removed_services} if stack else set()
+    return {key: each for key, each in footprints.items() if cluster_service_name(name, key) not in outdated}
 
 
 def find_service_specs(view: StoreView, stack: str) -> dict[str, ServiceSpec]:
@@ -114,7 +121,7 @@ def with_removed_footprints(
 
     specs = find_service_specs(view, stack)
     leaving = {key: describe_footprint(spec) for key, spec in specs.items() if spec.name in removed}
-    footprints = {key: each for key, each in previous.items() if key not in specs}
+    footprints = {key: each for key, each in _without_outdated(view, stack, previous).items() if key not in specs}
     if not forgets:
         footprints |= {key: each for key, each in leaving.items() if each != ServiceFootprint()}
     elif leaving.keys() == specs.keys():

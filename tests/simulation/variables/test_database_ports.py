@@ -2,6 +2,7 @@
 
 import pytest
 
+from common.model import StackVariables
 from manager.findings.exposure import find_published_databases
 from tests.simulation.variables.checkout import Checkout
 
@@ -97,3 +98,29 @@ def test_port_is_new_again_after_it_was_closed_or_the_data_was_deleted(laptop: C
     laptop.shoal("up --wait --yes")
     laptop.shoal("down -v --yes")
     assert HARM in laptop.shoal("up -d", code=1)
+
+
+@pytest.mark.parametrize("key", ["db", "postgres"])
+@pytest.mark.parametrize("command", ["up -d", "down"])
+def test_port_that_was_closed_after_down_is_new_once_its_service_is_deleted(
+    laptop: Checkout, key: str, command: str
+) -> None:
+    publish(laptop, "'0.0.0.0:5432:5432'")
+    laptop.shoal("up --wait")
+    laptop.shoal("down")
+    publish(laptop, "")
+    laptop.shoal("up --wait")
+    laptop.write({"compose.yaml": "services: {web: {image: app}}"})
+    laptop.shoal("up --wait")
+    laptop.shoal(command)
+
+    publish(laptop, "'5432:5432'", key)
+    assert "publishes PostgreSQL" in laptop.shoal("up -d", code=1)
+
+
+def test_removal_with_volumes_deletes_the_record_of_an_earlier_removal(laptop: Checkout) -> None:
+    publish(laptop, "'5432:5432'")
+    laptop.shoal("up --wait --yes")
+    laptop.shoal("down")
+    laptop.shoal("down -v --yes")
+    assert not laptop.cluster.world.view.count(StackVariables)
