@@ -7,11 +7,13 @@ from collections.abc import Iterator
 
 from common.masking import mask_credentials
 from common.model import Deployment
+from common.specs.volume_names import matches_mount_source
 from common.specs.volume_placement import is_global
 from manager.stacks.deploys.empty_volumes import is_new_volume
 from manager.stacks.deploys.footprints import DeployedFootprints, find_service_specs, list_backup_schedules, list_mounts
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.state.backups.backup_targets import find_backup_target, is_backup_target_missing
+from manager.state.stack_policy import stack_policy
 from manager.store.base import StoreView
 
 
@@ -23,7 +25,7 @@ def find_unknown_target_stops(
     unchanged = {pair for footprint in footprints for pair in footprint.backups.items()}
 
     volumes_by_target: dict[str, list[str]] = {}
-    for volume, schedule in _list_schedules(prepared).items():
+    for volume, schedule in _list_schedules(view, prepared).items():
         target = schedule.partition(" ")[0]
         if (volume, schedule) not in unchanged and _is_unknown(view, prepared.deployment, target):
             volumes_by_target.setdefault(target, []).append(volume)
@@ -38,12 +40,15 @@ def find_unknown_target_stops(
 def find_ignored_backup_stops(view: StoreView, prepared: PreparedDeployment) -> dict[str, str]:
     """Return the stops by volume name. The receiving daemon has searched the targets (worker/api/projects/backups.py)."""
     specs = find_service_specs(view, prepared.name).values()
-    candidates = {*prepared.deployment.backed_up_volumes}
-    candidates -= {mount.source for spec in specs for mount in list_mounts(spec)}
+    mounted = {mount.source for spec in specs for mount in list_mounts(spec)}
 
     stops = {}
-    for volume, schedule in _list_schedules(prepared).items():
-        if volume in candidates and is_new_volume(view, prepared, volume):
+    for source, schedule in _list_schedules(view, prepared).items():
+        for volume in prepared.deployment.backed_up_volumes:
+            if source in mounted or not matches_mount_source(source, volume):
+                continue
+            if not (is_new_volume(view, prepared, source) and is_new_volume(view, prepared, volume)):
+                continue
             target = mask_credentials(schedule.partition(" ")[0])
             stops[volume] = (
                 f"volume {volume} would start empty, although backup target {target} has a backup of it. "
@@ -52,8 +57,10 @@ def find_ignored_backup_stops(view: StoreView, prepared: PreparedDeployment) -> 
     return stops
 
 
-def _list_schedules(prepared: PreparedDeployment) -> dict[str, str]:
-    """Return the schedules by volume name. Those of global services have no effect."""
+def _list_schedules(view: StoreView, prepared: PreparedDeployment) -> dict[str, str]:
+    """Return the schedules by volume name. Those of global services and previews have no effect."""
+    if not stack_policy(view, prepared.name).protects_volumes:
+        return {}
     specs = (spec for spec in prepared.services.values() if not is_global(spec.mode))
     return dict(pair for spec in specs for pair in list_backup_schedules(spec))
 

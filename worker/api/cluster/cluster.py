@@ -132,8 +132,9 @@ def deploy_routes(
         deployment = replace(
             deployment, volumes=_stack_volume_names(volumes, stack, deployment), stale_tasks=stale_tasks
         )
-        async with http.interrupt_on_disconnect(request):
-            deployment = await backups.annotate(stack, deployment)
+        if not (deployment.keep_networks or await previews.is_preview(stack)):  # neither stops for backups
+            async with http.interrupt_on_disconnect(request):
+                deployment = await backups.annotate(stack, deployment)
         path = f"{_STACKS_PATH}/{quote(stack, safe='')}{action}"
         return await forward_to_manager(
             manager, request, path, msgspec.json.encode(deployment), used_ports_headers(settings, networks, containers)

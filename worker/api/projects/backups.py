@@ -17,6 +17,7 @@ from common.errors import NotFound, ShoalError
 from common.masking import mask_credentials
 from common.model import Deployment
 from common.notation.backups import format_backup_label
+from common.specs.volume_names import matches_mount_source
 from worker.api.backups.backups import BackupExecutor, ListBackupSnapshotsRequest
 from worker.membership.manager_api import LocalManagerClient
 from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot
@@ -50,7 +51,8 @@ class BackupLookup:
         notes = [*deployment.notes]
         for target, listing in zip(targets, listings, strict=True):
             if isinstance(listing, set):
-                backed_up += (name for name in new if schedules[name] == target and name in listing)
+                sources = [source for source in new if schedules[source] == target]
+                backed_up += (name for source in sources for name in _match(source, listing))
             else:
                 notes.append(_describe_failure(target, listing))
         return replace(deployment, backed_up_volumes=backed_up, notes=notes)
@@ -59,7 +61,7 @@ class BackupLookup:
         """This only saves listings. The manager decides which volumes are new."""
         volumes = await self._manager.get("/shoal/v1/cluster/volumes", []) if names else []
         existing = {volume["Name"] for volume in volumes if volume["Nodes"]}
-        return sorted(name for name in names if name not in existing)
+        return sorted(name for name in names if not _match(name, existing))
 
     async def _list_volumes(self, target: str) -> set[str] | Exception:
         """Return the volumes of which the target has a backup with files. Run it in a task of its own.
@@ -99,6 +101,11 @@ def _list_mount_sources(deployment: Deployment) -> Iterator[str]:
         with suppress(ComposeError):  # the manager reports it
             for mount in as_list(service.get("volumes"), key):
                 yield str(expand_short_mount_syntax(mount, key).get("source"))
+
+
+def _match(source: str, names: Collection[str]) -> list[str]:
+    """Return the volumes that a mount source resolves to, which are several for a slot template."""
+    return sorted(name for name in names if matches_mount_source(source, name))
 
 
 def _is_name(target: str) -> bool:

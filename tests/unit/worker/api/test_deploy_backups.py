@@ -37,9 +37,12 @@ class FakeCluster:
     async def get(self, path: str, default: Any) -> Any:
         return self.volumes
 
-    async def annotate(self, target: str = "offsite", **fields: Any) -> Deployment:
+    async def annotate(self, target: str = "offsite", name: str = "shop_data", **fields: Any) -> Deployment:
         services = {"db": {"volumes": ["data:/data"]}, "web": {}}
-        volumes = {"data": {"x-shoal": {"backup": {"to": target}}}, "unmounted": {"x-shoal": {"backup": "other"}}}
+        volumes = {
+            "data": {"name": name, "x-shoal": {"backup": {"to": target}}},
+            "unmounted": {"x-shoal": {"backup": "other"}},
+        }
         deployment = Deployment(project={"services": services, "volumes": volumes}, **fields)
         return await backups.BackupLookup(self, self.targets, self).annotate("shop", deployment)
 
@@ -99,3 +102,14 @@ async def test_deploy_user_stays_the_caller_and_gets_no_reason(cluster: FakeClus
     deployment = await asyncio.create_task(request())
     assert cluster.listings == [("offsite", caller.DAEMON)]
     assert deployment.notes == ["failed to check backup target offsite for earlier backups"]
+
+
+async def test_volumes_per_slot_are_matched_by_their_template(cluster: FakeCluster) -> None:
+    template = "db-{{.Task.Slot}}"
+    cluster.result = [snapshot("db-2")]
+    assert (await cluster.annotate(name=template)).backed_up_volumes == ["db-2"]
+
+    cluster.listings.clear()
+    cluster.volumes = [{"Name": "db-1", "Nodes": [{"Name": "node2"}]}]
+    await cluster.annotate(name=template)
+    assert cluster.listings == []

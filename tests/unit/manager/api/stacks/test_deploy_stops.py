@@ -6,9 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import BackupTarget, BackupTargetSpec, Cluster, Deployment
+from common.model import BackupTarget, BackupTargetSpec, Cluster, Deployment, PreviewGroup, PreviewGroupSpec
 from common.model.compose_import import ComposeContainer, FoundComposeProject
 from common.model.node import RootCA
+from manager.stacks.deploys.backup_stops import find_unknown_target_stops
 from manager.stacks.deploys.database_ports import find_database_port_stops
 from manager.stacks.deploys.footprints import DeployedFootprints
 from manager.stacks.plans.translate import prepare_deployment
@@ -83,3 +84,18 @@ def test_ports_that_an_import_finds_are_deployed(port: str, count: int) -> None:
     project = {"services": {"db": {"image": "postgres", "ports": [port]}}}
     prepared = prepare_deployment("shop", Deployment(project=project, import_choice="import", compose_projects=[found]))
     assert len([*find_database_port_stops(prepared, DeployedFootprints({}, {}))]) == count
+
+
+async def test_backup_of_a_slot_stops_and_names_the_volume_to_restore(manager: Api) -> None:
+    request = body(BackedUpVolumes=["db-2"])
+    request["Project"]["volumes"]["data"]["name"] = "db-{{.Task.Slot}}"
+    [stop] = await plan_stops(manager, request)
+    assert "`shoal volume restore db-2 --from offsite`" in stop
+    assert await plan_stops(manager, {**request, "Volumes": ["db-2"]}) == []
+
+
+async def test_inactive_schedule_of_a_preview_does_not_stop(manager: Api) -> None:
+    await form_cluster(manager)
+    await manager.store.commit([PutObject(PreviewGroup(id="g1", spec=PreviewGroupSpec(name="shop-pr")))])
+    prepared = prepare_deployment("shop-pr-1", Deployment(project=body()["Project"]))
+    assert [*find_unknown_target_stops(manager.store.view(), prepared, DeployedFootprints({}, {}))] == []
