@@ -1,4 +1,4 @@
-"""Stops a deploy that would undo the commit that the same project last deployed. The first rule that applies decides.
+"""Stops a deploy that would undo the commit from which the same project last deployed a service. The first matching rule decides.
 
 1. A followed commit passes, and so does a checkout that includes the deployed commit.
 2. An ancestor of the deployed commit stops.
@@ -32,8 +32,9 @@ def check_missing_commit(checkout: Checkout, stack: DeployedStack) -> list[Findi
     if project.is_followed or not checkout.commit or check_takeover(checkout, stack):
         return []
     orphans = stack.removed_orphans
-    deploy = _find_last_deploy(stack, [*(project.only or project.compose["services"]), *orphans])
-    if deploy is None or not _would_undo(checkout, deploy) or not _changes_stack(stack):
+    deploys = _list_last_deploys(stack, [*(project.only or project.compose["services"]), *orphans])
+    deploy = next((each for each in deploys if _would_undo(checkout, each)), None)
+    if deploy is None or not _changes_stack(stack):
         return []
 
     commit = deploy["Commit"][:SHORT_COMMIT_LENGTH]
@@ -49,17 +50,17 @@ def check_missing_commit(checkout: Checkout, stack: DeployedStack) -> list[Findi
 
 def is_behind_service(checkout: Checkout, stack: DeployedStack, service: str) -> bool:
     """Return whether the checkout's commit is older than the one that last deployed the service."""
-    deploy = _find_last_deploy(stack, [service])
+    deploy = next(iter(_list_last_deploys(stack, [service])), None)
     head = checkout.head
     if deploy is None or head.includes(deploy["Commit"]):
         return False
     return head.is_ancestor_of(deploy["Commit"], deploy["History"]) or head.is_older_than(deploy["History"])
 
 
-def _find_last_deploy(stack: DeployedStack, services: Collection[str]) -> OwnDeployJson | None:
+def _list_last_deploys(stack: DeployedStack, services: Collection[str]) -> list[OwnDeployJson]:
+    """Return the last deploy of each service, newest first, unless it had no commit."""
     deploys = stack.require_selection().get("OwnDeploys", ())
-    last = next((each for each in deploys if not {*each["Services"]}.isdisjoint(services)), None)
-    return last if last and last["Commit"] else None
+    return [each for each in deploys if each["Commit"] and not {*each["Services"]}.isdisjoint(services)]
 
 
 def _would_undo(checkout: Checkout, deploy: OwnDeployJson) -> bool:

@@ -55,7 +55,9 @@ def record_project_deploy(
     if not is_from_history:
         selected = sorted(deployment.only or deployment.project.get("services", {}))
         latest = _describe_deploy(view, revised, deployment, selected)
-        if not (deploys and latest and _is_repeat(deploys[-1], latest)):
+        is_repeat = deploys and latest and _is_repeat(deploys[-1], latest)
+        is_outdated = latest and not _adds_revision(view, revised) and _is_older(latest, deploys)
+        if not (is_repeat or is_outdated):
             deploys = [*(_without_services(each, selected) for each in deploys), *filter(None, [latest])]
 
     revision = revised.current_revision
@@ -89,6 +91,18 @@ def _is_repeat(last: ProjectDeploy, latest: ProjectDeploy) -> bool:
     """An unchanged deploy must write nothing."""
     has_same_origin = replace(latest, at=last.at, services=last.services) == last
     return has_same_origin and {*latest.services} <= {*last.services}
+
+
+def _adds_revision(view: StoreView, revised: Stack) -> bool:
+    stack = find_stack(view, revised.spec.name)
+    return not (stack and stack.revisions) or stack.current_revision.number != revised.current_revision.number
+
+
+def _is_older(latest: ProjectDeploy, deploys: Sequence[ProjectDeploy]) -> bool:
+    """An older commit passes the client's check if it changes nothing, so it must not become the one to compare with."""
+    own = (each for each in deploys if is_same_project(each.project, latest.project))
+    replaced = (each for each in own if not {*each.services}.isdisjoint(latest.services))
+    return any(latest.history.committed_at < each.history.committed_at for each in replaced)
 
 
 def _without_services(deploy: ProjectDeploy, keys: Collection[str]) -> ProjectDeploy:

@@ -142,6 +142,29 @@ def test_older_commit_that_changes_nothing_passes(remote: Remote) -> None:
     older.deploy_quietly()
 
 
+@pytest.mark.parametrize("options", [(), SHALLOW])
+def test_older_clone_stops_after_it_has_deployed_an_unchanged_service(remote: Remote, options: tuple[str, ...]) -> None:
+    remote.release("1", "db: {image: app}")
+    older = remote.clone(*options)
+    remote.release("2", "db: {image: app}")
+    remote.clone(*options).deploy_quietly()
+
+    older.shoal(f"{UP} db")
+    assert UNDO in older.shoal(UP, 1)
+    assert older.environment() == {"V": "2"}
+
+
+def test_older_clone_stops_after_it_has_deployed_without_a_build(remote: Remote) -> None:
+    compose = "name: shop\nservices: {web: {build: .}}"
+    remote.commit({"compose.yaml": compose, "Dockerfile": "FROM scratch\nLABEL image=1\n"})
+    older = remote.clone()
+    remote.commit({"Dockerfile": "FROM scratch\nLABEL image=2\n"})
+    remote.clone().deploy_quietly()
+
+    older.shoal(f"{UP} --no-build")
+    assert UNDO in older.shoal(UP, 1)
+
+
 @pytest.mark.parametrize("version", ["2", "crash"])
 def test_commit_that_the_stack_has_returned_to_passes(remote: Remote, version: str) -> None:
     older = remote.clone()
