@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cli.stack.checkout.checkout import Checkout
-from cli.stack.checkout.origin import is_from_other_directory
+from cli.stack.checkout.origin import is_from_other_directory, list_own_directories
 from cli.stack.checkout.secret_files import list_secret_files
 from cli.stack.checkout.sources import read_former_edits
 from cli.stack.checkout.value_files import CONTENT
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.deployed.stack import DeployedStack
+from common.composefile.normalize import normalize_project
 
 if TYPE_CHECKING:
     from common.responses.plans import Step
@@ -39,10 +40,14 @@ def check_local_secrets(checkout: Checkout, stack: DeployedStack) -> list[Findin
 def _find_replaced_contents(checkout: Checkout, stack: DeployedStack) -> set[str]:
     """Return the secrets and configs that another directory deployed with other content, also before `shoal down`."""
     if is_from_other_directory(stack.summary, checkout.project.files.directory):
-        return {step.get("Key", "") for step in stack.planned_steps if _changes_content(step)}
+        return _find_changed_contents(stack)
+
+    replaced = _find_contents_of_other_directories(checkout, stack)
+    if replaced:
+        replaced &= _find_changed_contents(stack)
 
     former = read_former_edits(checkout)
-    return {
+    return replaced | {
         read.setting.owner
         for read in (checkout.reads.find_all() if former else ())
         for source in former.get(read.setting.owner, ())
@@ -50,6 +55,27 @@ def _find_replaced_contents(checkout: Checkout, stack: DeployedStack) -> set[str
         and read.supplier
         and read.supplier.current.get(CONTENT) != source.digests.get(CONTENT)
     }
+
+
+def _find_contents_of_other_directories(checkout: Checkout, stack: DeployedStack) -> set[str]:
+    """Return the secrets and configs of the services that this directory's partial deploys have left out."""
+    project = checkout.project
+    own = list_own_directories(stack.summary, project.files.directory)
+    keys = {key for key, directory in stack.summary.get("Directories", {}).items() if directory not in own}
+    if not keys:
+        return set()
+
+    from common.compose.used_resources import find_used_resources  # most deploys do not get here
+
+    services = [service for key, service in normalize_project(project.compose)["services"].items() if key in keys]
+    used = {
+        f"{section}.{name}" for section in ("secrets", "configs") for name in find_used_resources(services, section)
+    }
+    return {key for key, path in list_secret_files(project).items() if key in used and checkout.files.at(path).exists}
+
+
+def _find_changed_contents(stack: DeployedStack) -> set[str]:
+    return {step.get("Key", "") for step in stack.planned_steps if _changes_content(step)}
 
 
 def _changes_content(step: Step) -> bool:

@@ -179,6 +179,18 @@ def test_secret_file_stays_protected_after_down(pipeline: Pipeline) -> None:
     expect_pass(pipeline.start_job({"key": "hunter2"}))
 
 
+def test_secret_file_stays_protected_after_a_deploy_of_another_service(pipeline: Pipeline) -> None:
+    pipeline.commit("secrets: [key]}, docs: {image: app", rest="secrets: {key: {file: key}}")
+    expect_pass(pipeline.start_job({"key": "hunter2"}))
+    laptop = pipeline.start_job({"key": "test"})
+    expect_pass(laptop, "docs")
+    expect_stop(laptop, "would replace secrets.key")
+
+    laptop.shoal(f"{UP} --yes")
+    laptop.write({"key": "rotated"})
+    expect_pass(laptop)
+
+
 def test_checkout_can_edit_a_tracked_config(pipeline: Pipeline) -> None:
     pipeline.commit("configs: [site]", {"site": "first"}, "configs: {site: {file: site}}")
     expect_pass(pipeline.start_job())
