@@ -23,3 +23,8 @@ def normalize_remote(remote: str) -> str:
     else:
         location = os.path.realpath(remote.removeprefix("file://"))
     return location.removesuffix(".git").rstrip("/")
+
+
+def is_same_repository(first: str, second: str) -> bool:
+    """Compare two normalized remotes by path, because a server has many names: SSH aliases, and the internal one that CI jobs use."""
+    return first.partition("/")[2] == second.partition("/")[2]

@@ -17,6 +17,7 @@ from common.errors import Unavailable
 from common.model.stack import CommandFiles, ProjectDeploy, ProjectIdentity, RevisionSource
 from common.responses.stacks import CommitHistoryJson, ForeignDeployJson, OwnDeployJson, SelectionJson
 from common.service_selection import FOLLOWED_DIRECTORY, SELECTION_FEATURE, SELECTION_RELEASE
+from common.text.git_addresses import is_same_repository
 from manager.api.base import Endpoints
 from manager.stacks.checkouts.project_deploys import list_foreign_deploys, list_own_deploys
 from manager.stacks.checkouts.unfetched_files import read_unfetched_files
@@ -71,7 +72,7 @@ def _describe_foreign_deploy(deploy: ProjectDeploy, own: ProjectIdentity) -> For
     return {
         "Services": deploy.services,
         "Repository": deploy.project.repository,
-        "IsSameRepository": deploy.project.repository == own.repository,
+        "IsSameRepository": is_same_repository(deploy.project.repository, own.repository),
         "Path": deploy.project.path,
         "Files": deploy.files,
     }

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from common.compose.file_names import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES
 from common.model.stack import CommandFiles, DeployedFile, FileSet, ProjectIdentity
+from common.text.git_addresses import is_same_repository
 
 MAX_FILE_SETS = 20  # per stack
 MAX_FILE_SETS_SIZE = 512 << 10  # bytes per stack
@@ -24,7 +25,7 @@ def is_same_project(first: ProjectIdentity, second: ProjectIdentity) -> bool:
     if first.checkout and first.checkout == second.checkout:
         return True
     if first.repository and second.repository:
-        return (first.repository, first.path) == (second.repository, second.path)
+        return is_same_repository(first.repository, second.repository) and first.path == second.path
     return not _list_known_names(first).isdisjoint(_list_known_names(second))
 
 

@@ -257,6 +257,23 @@ def test_unknown_origin_new_remote_and_local_clone_are_not_another_repository(re
     teammate.shoal("down")
 
 
+@pytest.mark.parametrize("url", ["git@github-work:acme/shop.git", "ssh://git@ssh.github.com:443/acme/shop.git"])
+def test_another_hostname_is_not_another_repository(remote: Remote, url: str) -> None:
+    def clone(origin: str) -> Clone:
+        cloned = remote.clone()
+        cloned.git("remote", "set-url", "origin", origin)
+        return cloned
+
+    older = clone(url)
+    remote.release("2")
+    clone("https://github.com/acme/shop").deploy_quietly()
+    assert UNDO in older.shoal(UP, 1)
+
+    remote.release("3")
+    clone(url).deploy_quietly()
+    assert TAKEOVER in clone("https://github.com/other/shop").shoal(UP, 1)
+
+
 def test_directories_of_one_repository_clash_only_while_both_have_the_project(remote: Remote) -> None:
     remote.commit({f"{name}/shop/compose.yaml": f"services: {{web: {{image: {name}}}}}" for name in ("one", "two")})
     clone = remote.clone()
