@@ -49,7 +49,7 @@ def check_stale_image(
     if not is_stale:
         return []
 
-    if _is_rolled_back_to(revisions, builder, digest) or is_behind(builder):
+    if node.is_development or _is_rolled_back_to(revisions, builder, digest) or is_behind(builder):
         text = f"this checkout differs from the image that {name} runs: pass --build to run the checkout's code"
         return [Finding(text, Severity.NOTE)]
     text = (

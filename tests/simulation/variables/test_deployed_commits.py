@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from cli.stack.deployed.node import DeployTargetNode
 from common.model import Stack, StackVariables
 from manager.store.base import PutObject
 from tests.harness.git_repository import GitRepository
@@ -321,6 +322,19 @@ def test_run_from_an_older_clone_uses_the_deployed_image(remote: Remote) -> None
     remote.commit({"Dockerfile": "FROM scratch\nLABEL image=2\n"})
     remote.clone().shoal("up --wait")
     assert "this checkout differs from the image" in older.shoal("compose run --detach web")
+
+
+@pytest.mark.parametrize(("is_development", "code"), [(False, 1), (True, 0)])
+def test_run_after_an_edit_stops_except_on_a_development_node(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, is_development: bool, code: int
+) -> None:
+    monkeypatch.setattr(DeployTargetNode, "is_development", is_development)
+    (laptop.directory / "src").mkdir()
+    compose = "services: {web: {build: ., volumes: ['./src:/src:ro']}}"
+    write_build(laptop, 1, **{"compose.yaml": compose, "src/release": "1"})
+    laptop.shoal(UP)
+    laptop.write({"src/release": "2"})
+    assert "--build" in laptop.shoal("compose run --detach web", code)
 
 
 def test_run_accepts_a_build_with_other_arguments(laptop: Checkout) -> None:
