@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 def check_stale_image(
     node: DeployTargetNode, project: ComposeProject, reused: Mapping[str, Image], is_behind: Callable[[str], bool]
 ) -> list[Finding]:
-    """Check the only selected service. `is_behind` reports whether a later commit than the checkout's has deployed a service."""
+    """Check the only selected service. `is_behind` reports whether the checkout has no newer code than a deployed service."""
     [name] = project.only
     builder = find_image_building_services(project).get(name, name)
     builds = plan_builds(project)

@@ -343,6 +343,23 @@ def test_run_accepts_a_build_with_other_arguments(laptop: Checkout) -> None:
     assert "checkout" not in laptop.shoal("compose run --detach web")
 
 
+def test_run_from_a_clean_clone_of_the_deployed_commit_passes(remote: Remote) -> None:
+    dockerfile = "FROM scratch\nCOPY . /\nLABEL image=1\n"
+    compose = "name: shop\nservices: {web: {build: .}}"
+    remote.commit({"compose.yaml": compose, "Dockerfile": dockerfile, "app.py": "1", ".gitignore": "bundle.js"})
+    job = remote.clone()
+    job.write({"bundle.js": "built by the job"})
+    job.shoal("up --wait")
+
+    laptop = remote.clone()
+    laptop.shoal("compose run --detach web")
+    laptop.write({"migration.py": "2"})
+    assert "lacks this checkout's changes" in laptop.shoal("compose run --detach web", 1)
+    laptop.git("add", ".")
+    laptop.git("commit", "-m", "migration")
+    assert "lacks this checkout's changes" in laptop.shoal("compose run --detach web", 1)
+
+
 def test_only_a_new_pointer_stops_a_mount(laptop: Checkout) -> None:
     (laptop.directory / "site").mkdir()
     compose = "services: {web: {image: app, volumes: ['./site:/site:ro']}}"
