@@ -174,7 +174,7 @@ def _plan_whole_stack(view: StoreView, stack: str, body: StackRemovalRequest, re
     kept_names = {cluster_service_name(stack, key) for key in kept}
     if staying.orphans and body.volumes and body.scope is None:
         removed = (service for service in view.find(Service, "stack", stack) if service.spec.name not in kept_names)
-        changes += request_anonymous_volume_removal(view, stack, removed, None, random_object_id)
+        changes += request_anonymous_volume_removal(view, stack, removed, kept_names, None, random_object_id)
 
     notes = [*staying.describe(body.files), *_describe_unselected_services(view, stack, body, kept)]
     if body.volumes:

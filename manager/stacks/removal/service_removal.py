@@ -46,7 +46,7 @@ def plan_service_removal(
 
     named = [deployed[name] for name in dict.fromkeys(names)]
     if anonymous_volumes:
-        changes += request_anonymous_volume_removal(view, stack, named, scope, ids)
+        changes += request_anonymous_volume_removal(view, stack, named, deployed.keys() - removed, scope, ids)
 
     if volumes:
         mounted = {volume for service in named for volume in mounted_volume_names(view, service)}

@@ -153,7 +153,7 @@ def _remove_anonymous_volumes(
 ) -> Iterator[Change]:
     retaining = [service for service in removed if runtime_policy(service.spec.labels).retains_data]
     if scope is not None:
-        yield from request_anonymous_volume_removal(view, stack, retaining, scope, ids)
+        yield from request_anonymous_volume_removal(view, stack, retaining, kept, scope, ids)
     elif retaining and not kept:
         yield from request_volume_removal(view, anonymous_volume_pattern(stack), stack, ids)
 

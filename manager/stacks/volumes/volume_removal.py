@@ -12,6 +12,7 @@ from common.specs.volume_names import matches_mount_source
 from common.volume_retention import NamedVolume, VolumeScope, deletes_attached_volumes, deletes_named_volume
 from manager.stacks.plans.volumes import stack_volume_names
 from manager.stacks.revisions import find_stack
+from manager.stacks.volumes.volumes_from import list_volume_owners
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.references import Reference, ReferenceReason, find_references, referencing_services
 from manager.state.tasks.finished import has_exited
@@ -112,10 +113,22 @@ def request_volume_removal(
 
 
 def request_anonymous_volume_removal(
-    view: StoreView, stack: str, services: Iterable[Service], scope: VolumeScope | None, ids: Callable[[], str]
+    view: StoreView,
+    stack: str,
+    services: Iterable[Service],
+    kept: Collection[str],
+    scope: VolumeScope | None,
+    ids: Callable[[], str],
 ) -> Iterator[Change]:
+    """Omit the volumes that a `kept` service has through `volumes_from`, or they would be deleted as soon as it released them."""
+    staying = (
+        each for each in view.find(Service, "stack", stack) if each.spec.name in kept and not each.pending_delete
+    )
+    shared = {owner for each in staying for owner in list_volume_owners(each.spec)}
     for service in services:
         name = service.spec.name
+        if name in shared:
+            continue
         if scope is None:
             yield from request_volume_removal(view, service_anonymous_volume_pattern(name), stack, ids)
         elif deletes_attached_volumes(name, scope) and (slots := find_attached_slots(view, service)):

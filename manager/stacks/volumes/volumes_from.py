@@ -17,7 +17,7 @@ from common.specs.single_node import referenced_service, split_volume_source
 from manager.store.base import StoreView
 
 
-def _list_owners(spec: ServiceSpec) -> list[str]:
+def list_volume_owners(spec: ServiceSpec) -> list[str]:
     container = spec.task_template.container_spec
     sources = (split_volume_source(entry)[0] for entry in container.volumes_from) if container else ()
     return [*filter(None, map(referenced_service, sources))]
@@ -26,7 +26,7 @@ def _list_owners(spec: ServiceSpec) -> list[str]:
 def order_owners_first(specs: Mapping[str, ServiceSpec]) -> list[str]:
     """Return the keys of `specs`, with each service after those whose volumes or namespaces it uses."""
     keys = {spec.name: key for key, spec in specs.items()}
-    names = {key: (*_list_owners(spec), *list_owner_names(spec.task_template)) for key, spec in specs.items()}
+    names = {key: (*list_volume_owners(spec), *list_owner_names(spec.task_template)) for key, spec in specs.items()}
     owners = {key: [keys[name] for name in names[key] if name in keys] for key in specs}
     try:
         return [*TopologicalSorter(owners).static_order()]
@@ -35,7 +35,7 @@ def order_owners_first(specs: Mapping[str, ServiceSpec]) -> list[str]:
 
 
 def with_owner_versions(planned: StoreView, spec: ServiceSpec) -> ServiceSpec:
-    owners = [service for name in _list_owners(spec) for service in planned.find(Service, "name", name)]
+    owners = [service for name in list_volume_owners(spec) for service in planned.find(Service, "name", name)]
     container = spec.task_template.container_spec
     if not owners or container is None:
         return spec

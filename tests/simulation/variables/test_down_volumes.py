@@ -74,6 +74,15 @@ def test_files_that_fail_to_load_stop_the_removal(laptop: Checkout, requests: se
     assert requests
 
 
+def test_anonymous_volumes_stay_for_a_remaining_service_with_volumes_from(laptop: Checkout, requests: set[str]) -> None:
+    laptop.write({"compose.override.yaml": "services: {web: {volumes_from: [db]}}"})
+    laptop.shoal("up --wait")
+    laptop.shoal("down -v db")
+    assert "db" not in requests
+    laptop.shoal("down -v web")
+    assert "web" in requests
+
+
 def test_missing_env_file_option_stops_the_removal(laptop: Checkout, requests: set[str]) -> None:
     assert "missing.env" in laptop.shoal("down -v --env-file missing.env", code=1)
     assert laptop.service("db")
