@@ -3,9 +3,11 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from common.model import Volume
+from common.model import Service, Volume
 from manager.api.stacks import stack_removal
+from manager.store.base import PutObject
 from tests.simulation.variables.checkout import Checkout
 
 pytestmark = pytest.mark.long
@@ -75,12 +77,18 @@ def test_files_that_fail_to_load_stop_the_removal(laptop: Checkout, requests: se
 
 
 def test_anonymous_volumes_stay_for_a_remaining_service_with_volumes_from(laptop: Checkout, requests: set[str]) -> None:
-    laptop.write({"compose.override.yaml": "services: {web: {volumes_from: [db]}}"})
-    laptop.shoal("up --wait")
+    laptop.cluster.wait(15)
+    world = laptop.cluster.world
+    (web,) = world.view.find(Service, "name", "shop_web")
+    template = web.spec.task_template
+    container = replace(template.container_spec, volumes_from=["service:shop_db"])  # as on a development node
+    spec = replace(web.spec, task_template=replace(template, container_spec=container))
+    world.commit(PutObject(replace(web, spec=spec)))
+
     laptop.shoal("down -v db")
     assert "db" not in requests
-    laptop.shoal("down -v web")
-    assert "web" in requests
+    laptop.shoal("down -v tool")
+    assert "tool" in requests
 
 
 def test_missing_env_file_option_stops_the_removal(laptop: Checkout, requests: set[str]) -> None:
