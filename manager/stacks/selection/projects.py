@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 
 from common.model import Stack
 from common.model.stack import FileSet, StackProject
-from manager.stacks.selection.file_sets import list_mentioned_services, list_recorded_services
+from manager.stacks.selection.file_sets import list_mentioned_services
 from manager.stacks.selection.sources import read_file_sets
 from manager.state.vault import Vault
 
@@ -19,7 +19,6 @@ _Indices = tuple[int, ...]  # of file sets
 
 def group_services(sets: Sequence[FileSet], keys: Collection[str]) -> list[StackProject]:
     """The services without a record, such as those of `stack deploy`, form a main project."""
-    sets = _without_replaced(sets, keys)
     enabled = [set(each.enabled) for each in sets]
     mentioned = [list_mentioned_services(each.files.values()) for each in sets]
     groups: dict[tuple[_Indices, _Indices], list[str]] = {}
@@ -34,15 +33,6 @@ def group_services(sets: Sequence[FileSet], keys: Collection[str]) -> list[Stack
         is_named = bool(indices) and all(sets[index].is_named for index in indices)
         projects.append(StackProject(services=services, has_named_files=is_named and not is_in_all_sets))
     return projects
-
-
-def _without_replaced(sets: Sequence[FileSet], keys: Collection[str]) -> list[FileSet]:
-    """Omit the named files that --remove-orphans has replaced, unless one of the services has no other record."""
-    current = list_recorded_services(each for each in sets if not each.is_replaced)
-    orphaned = set(keys) - current
-    return [
-        each for each in sets if not (each.is_replaced and each.is_named) or orphaned & list_recorded_services([each])
-    ]
 
 
 def _find_indices(members: Sequence[Collection[str]], key: str) -> _Indices:

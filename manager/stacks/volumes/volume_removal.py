@@ -28,9 +28,16 @@ def select_deleted_volumes(
     """Return the named volumes to delete, if only the `kept` services of the stack stay."""
     if find_group_of_stack(view, stack):  # its file can declare another stack's volume without mounting it
         candidates = [name for name in candidates if name.startswith(f"{stack}_")]
-    volumes = describe_named_volumes(view, stack, candidates, kept)
+    volumes = describe_named_volumes(view, stack, candidates, {*kept, *_list_shared_owners(view, stack, kept)})
     deleted = (volume for volume in volumes if deletes_named_volume(volume, scope))
     return [volume.name for volume in deleted if not _may_have_foreign_replicas(view, stack, volume)]
+
+
+def _list_shared_owners(view: StoreView, stack: str, kept: Collection[str]) -> set[str]:
+    """Return the services whose volumes a `kept` one has through `volumes_from`. A request would delete those once it released them."""
+    services = view.find(Service, "stack", stack)
+    staying = (service for service in services if service.spec.name in kept and not service.pending_delete)
+    return {owner for service in staying for owner in list_volume_owners(service.spec)}
 
 
 def _may_have_foreign_replicas(view: StoreView, stack: str, volume: NamedVolume) -> bool:
@@ -120,11 +127,7 @@ def request_anonymous_volume_removal(
     scope: VolumeScope | None,
     ids: Callable[[], str],
 ) -> Iterator[Change]:
-    """Omit the volumes that a `kept` service has through `volumes_from`, or they would be deleted as soon as it released them."""
-    staying = (
-        each for each in view.find(Service, "stack", stack) if each.spec.name in kept and not each.pending_delete
-    )
-    shared = {owner for each in staying for owner in list_volume_owners(each.spec)}
+    shared = _list_shared_owners(view, stack, kept)
     for service in services:
         name = service.spec.name
         if name in shared:

@@ -76,7 +76,7 @@ def test_files_that_fail_to_load_stop_the_removal(laptop: Checkout, requests: se
     assert requests
 
 
-def test_anonymous_volumes_stay_for_a_remaining_service_with_volumes_from(laptop: Checkout, requests: set[str]) -> None:
+def test_volumes_stay_for_a_remaining_service_with_volumes_from(laptop: Checkout, requests: set[str]) -> None:
     laptop.cluster.wait(15)
     world = laptop.cluster.world
     (web,) = world.view.find(Service, "name", "shop_web")
@@ -86,7 +86,7 @@ def test_anonymous_volumes_stay_for_a_remaining_service_with_volumes_from(laptop
     world.commit(PutObject(replace(web, spec=spec)))
 
     laptop.shoal("down -v db")
-    assert "db" not in requests
+    assert not requests
     laptop.shoal("down -v tool")
     assert "tool" in requests
 

@@ -400,14 +400,20 @@ def test_restore_does_not_rerun_after_a_rollback_of_remove_orphans(shop: Checkou
     [
         ["up -d -f seed.yaml", "down -f seed.yaml"],
         ["up -d -f production.yaml -f debug.yaml"],
-        ["up -d -f restore.yaml", "up -d -f production.yaml --remove-orphans"],
     ],
 )
 def test_named_files_stay_the_main_project_after_a_temporary_file(laptop: Checkout, between: list[str]) -> None:
     services = "db: {image: app, restart: always}, bot: {image: app, depends_on: [db]}"
     laptop.write({"production.yaml": f"name: shop\nservices: {{{services}}}", "seed.yaml": SECOND_FILE})
-    laptop.write({"restore.yaml": "name: shop\nservices: {db: {image: app, restart: always}, load: {image: migrate}}"})
     laptop.write({"debug.yaml": "services: {bot: {user: debug}}"})
     for command in ("up -d -f production.yaml", *between, "up -d -f production.yaml", "compose -p shop stop bot"):
         run(laptop, command)
     assert "bot" in list_started(laptop, "compose -p shop start")
+
+
+def test_restore_file_that_includes_the_application_never_becomes_the_main_project(laptop: Checkout) -> None:
+    laptop.write({"production.yaml": "name: shop\nservices: {db: {image: app, restart: always}}"})
+    laptop.write({"restore.yaml": "name: shop\ninclude: [production.yaml]\nservices: {load: {image: migrate}}"})
+    run(laptop, "up -d -f production.yaml")
+    run(laptop, "up -d -f restore.yaml --remove-orphans")
+    assert "load" not in list_started(laptop, "compose -p shop restart")
