@@ -105,14 +105,14 @@ def plan_stack_removal(
         changes.append(DeleteObject(stack))
         changes += record_former_mounts(view, name, stack.current_revision.project)
         changes = with_path_histories(view, name, {}, changes)
-    elif not (steps or file_changes or forgets_service or (volumes and _has_former_records(view, name))):
+    elif not (steps or file_changes or forgets_service or (volumes and _has_former_sources(view, name))):
         raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
     return changes, steps
 
 
-def _has_former_records(view: StoreView, stack: str) -> bool:
+def _has_former_sources(view: StoreView, stack: str) -> bool:
     record = find_variables_record(view, stack)
-    return bool(record and (record.sealed_sources or record.footprints or record.former_deploys))
+    return bool(record and record.sealed_sources)
 
 
 def _removable_resources(view: StoreView, stack: str, kept: Collection[str]) -> Iterator[tuple[str, Any]]:

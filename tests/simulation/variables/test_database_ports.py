@@ -2,7 +2,6 @@
 
 import pytest
 
-from common.model import StackVariables
 from manager.findings.exposure import find_published_databases
 from tests.simulation.variables.checkout import Checkout
 
@@ -116,11 +115,3 @@ def test_port_that_was_closed_after_down_is_new_once_its_service_is_deleted(
 
     publish(laptop, "'5432:5432'", key)
     assert "publishes PostgreSQL" in laptop.shoal("up -d", code=1)
-
-
-def test_removal_with_volumes_deletes_the_record_of_an_earlier_removal(laptop: Checkout) -> None:
-    publish(laptop, "'5432:5432'")
-    laptop.shoal("up --wait --yes")
-    laptop.shoal("down")
-    laptop.shoal("down -v --yes")
-    assert not laptop.cluster.world.view.count(StackVariables)
