@@ -111,6 +111,7 @@ def deploy(
         skip_resolve = [key for key, image in images.items() if deployed.get(cluster_service_name(name, key)) == image]
     else:
         skip_resolve = [*images] if resolve_image == "never" else []
+    project_files = ProjectFiles.from_paths(compose.directory, _compose_paths(files))
     body = encode_deployment(
         project,
         contents,
@@ -118,10 +119,10 @@ def deploy(
         Accounts={} if with_registry_auth else dict.fromkeys(images, ""),
         Only=[] if prune else [*images],
         KeepNetworks=True,
-        Origin=ProjectFiles.from_paths(compose.directory, _compose_paths(files)).as_origin(),
+        Origin=project_files.as_origin(),
     )
     options = CommitOptions(body=body, exit_code=1)
-    deployed_project = ComposeProject(name, compose, is_confirmed=yes)
+    deployed_project = ComposeProject(name, compose, files=project_files, is_confirmed=yes)
     plan = Deploy(DeployTargetNode(client), deployed_project, ImagePlan(), options, mode=DeployMode.FILES).run()
     print_plan_notes(plan)
     changed = {step["Name"] for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "keep"}
@@ -134,7 +135,7 @@ def deploy(
         wait_for_service(client, service["ID"], detach=detach, quiet=quiet, changed=service["Spec"]["Name"] in changed)
     if not detach:
         warn_about_unreachable_services(client, name, [service["Spec"]["Name"] for service in services])
-    print_preview_summary(client, ComposeProject(name, compose))
+    print_preview_summary(client, deployed_project)
 
 
 def _load_for_stack(client: DaemonClient, stack: str, files: tuple[str, ...]) -> MergedComposeFiles:

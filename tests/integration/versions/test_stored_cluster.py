@@ -84,6 +84,8 @@ def find_differences(stored: Any, current: Any, path: str = "", ignored: frozens
 def assert_matches_recording(recording: Recording, host: str, path: str, current: Any) -> None:
     ignored = frozenset().union(*(fields for prefix, fields in VOLATILE_FIELDS.items() if path.startswith(prefix)))
     stored = recording.recorded["responses"][host][path]
+    if isinstance(stored, dict) and "Strict" in stored:  # whatever 0.8.0 stored
+        stored = {**stored, "Strict": True}
     if path in ("/services", "/secrets", "/configs", "/nodes"):  # in no particular order
         stored, current = ({item["ID"]: item for item in items} for items in (stored, current))
     elif path == f"{CLUSTER_API}/volumes":  # the removals that were pending may be done
