@@ -3,7 +3,6 @@
 from typing import Any
 
 import pytest
-from manager.stacks.services.orphans import keep_orphaned_services
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
@@ -61,7 +60,7 @@ class Laptop(Simulation):
 
     def deploy(self, stack: str, project: dict[str, Any], **fields: Any) -> DeployPlan:
         deployment = Deployment(project=project, origin=ProjectOrigin(directory="/src"), **fields)
-        prepared = keep_orphaned_services(self.view, prepare_deployment(stack, deployment))
+        prepared = prepare_deployment(stack, deployment)
         planned = plan_deploy(self.view, prepared, VAULT, ids=self.new_id)
         self.commit(*planned.changes)
         self.advance(30)
