@@ -76,7 +76,7 @@ def clone(checkout: GitRepository, parent: Path, *options: str) -> Path:
     return parent / STACK
 
 
-def test_a_clones_env_file_is_named_only_if_it_changes_the_stack(
+def test_plan_shows_a_clones_other_value_without_a_warning(
     cluster: VirtualCluster, checkout: GitRepository, tmp_path: Path
 ) -> None:
     checkout.commit(compose_file("web", env_file=".env"))
@@ -86,7 +86,9 @@ def test_a_clones_env_file_is_named_only_if_it_changes_the_stack(
     (teammate / ".env").write_text("MODE=production")
     assert "WARNING" not in shoal(cluster, teammate, "plan")
     (teammate / ".env").write_text("MODE=debug")
-    assert ".env: MODE" in shoal(cluster, teammate, "plan")
+    output = shoal(cluster, teammate, "plan")
+    assert "environment.MODE" in output
+    assert "WARNING" not in output
 
 
 @pytest.mark.parametrize(
