@@ -37,6 +37,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "env": lambda n: f"V{n}=x",
     "mounts": _volume,
     "Deployment.compose_projects": lambda n: {"NodeID": f"v{n}"},
+    "CommandFiles.services": lambda n: (f"v{n}", ["web"]),
     "Deployment.other_projects": lambda n: (f"v{n}", ["web"]),
     "FoundComposeProject.containers": lambda n: {"ID": f"v{n}"},
     "FoundComposeProject.volumes": lambda n: {"Volume": f"v{n}"},

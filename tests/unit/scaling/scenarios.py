@@ -150,6 +150,7 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
         _post(attachment_api.ATTACHMENTS_PATH),
     ),
     "VariablesUpdate": ({}, _update_variables),
+    "CommandFiles": ({"Project": {}}, _post(f"{CLUSTER_API}/stacks/shop/selection")),
     "ReferenceQuery": ({}, _post(references.PATH)),
     "PutManifest": (
         {"node_id": NODE, "repository": "app", "manifest": _MANIFEST, "lacking": True},

@@ -127,6 +127,8 @@ async def request_for(cluster: TwoStackCluster, path: str, object: Any) -> tuple
         return {**deployment(object.spec.name, 0), "Only": ["it"]}, {"dry-run": "1"}
     if path.startswith(f"{STACKS}/{{name}}/down"):
         return {"Services": [f"{object.spec.name}_absent"]}, {}
+    if path == f"{STACKS}/{{name}}/selection":
+        return {"Project": {}}, {}
     if path == f"{STACKS}/{{name}}/variables/import":
         return {"Content": "QT0x"}, {"dry-run": "1"}  # A=1
     if path == f"{STACKS}/{{name}}/images":
