@@ -102,7 +102,7 @@ def _is_older(latest: ProjectDeploy, deploys: Sequence[ProjectDeploy]) -> bool:
     """An older commit passes the client's check if it changes nothing, so it must not become the one to compare with."""
     own = (each for each in deploys if is_same_project(each.project, latest.project))
     replaced = (each for each in own if not {*each.services}.isdisjoint(latest.services))
-    return any(latest.history.committed_at < each.history.committed_at for each in replaced)
+    return any(0 < latest.history.committed_at < each.history.committed_at for each in replaced)
 
 
 def _without_services(deploy: ProjectDeploy, keys: Collection[str]) -> ProjectDeploy:

@@ -149,7 +149,7 @@ def name_volume_in_this_stack(team: Team, text: str) -> None:
 def name_volume_in_the_other_stack(team: Team, text: str) -> None:
     team.commit_replacement("name: rows", "name: '${VOLUME:-rows}'")
     team.job.shoal("env set -p production VOLUME=separate")
-    team.job.shoal("up --wait -p production")
+    team.job.shoal("up --wait -p production --yes")  # it gives up the data
 
 
 def list_containers(**settings: object) -> list[ComposeContainer]:

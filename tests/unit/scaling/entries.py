@@ -38,6 +38,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "mounts": _volume,
     "Deployment.compose_projects": lambda n: {"NodeID": f"v{n}"},
     "CommandFiles.services": lambda n: (f"v{n}", ["web"]),
+    "Deployment.unfetched_files": lambda n: (f"v{n}", ["file"]),
     "Deployment.other_projects": lambda n: (f"v{n}", ["web"]),
     "FoundComposeProject.containers": lambda n: {"ID": f"v{n}"},
     "FoundComposeProject.volumes": lambda n: {"Volume": f"v{n}"},
