@@ -20,7 +20,7 @@ from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.directory_record import record_directory
 from cli.stack.checkout.variables import fetch_stored_variables
 from cli.stack.checks.finding import Finding, Severity
-from cli.stack.checks.missing_commit import lacks_newer_code
+from cli.stack.checks.missing_commit import is_behind_service
 from cli.stack.checks.registry import CHECKS, DeployMode
 from cli.stack.checks.unfetched import describe_unfetched_files
 from cli.stack.commit.commit import CommitOptions, DeploymentSender
@@ -123,8 +123,8 @@ class Deploy:
         """Return the managers' stops, from a dry run."""
         return [Finding(stop, Severity.STOP) for stop in self._sender.predict_stops(self._images.predict())]
 
-    def lacks_newer_code(self, service: str, image_commit: str) -> bool:
-        return lacks_newer_code(self._checkout, self._stack, service, image_commit)
+    def is_behind_service(self, service: str) -> bool:
+        return is_behind_service(self._checkout, self._stack, service)
 
     def plan(self, *, resolves_images: bool = True) -> Plan:
         """Check, and return the plan without building or changing anything."""

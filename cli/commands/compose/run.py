@@ -166,7 +166,7 @@ def _deploy(node: DeployTargetNode, project: ComposeProject, one_off: ComposePro
 
     def check_image() -> list[Finding]:
         if not flags.build:
-            stale.extend(check_stale_image(node, one_off, images.reused_images, command.lacks_newer_code))
+            stale.extend(check_stale_image(node, one_off, images.reused_images, command.is_behind_service))
         return stale
 
     if names := [name for name in project.only if name not in one_off.only]:

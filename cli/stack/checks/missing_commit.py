@@ -48,13 +48,15 @@ def check_missing_commit(checkout: Checkout, stack: DeployedStack) -> list[Findi
     return [Finding(escape_control_chars(text), Severity.STOP)]
 
 
-def lacks_newer_code(checkout: Checkout, stack: DeployedStack, service: str, image_commit: str) -> bool:
-    """Return whether the checkout is a clean one of the commit that released the service's image, or older than its last deploy."""
-    if image_commit and image_commit == checkout.commit:
-        return checkout.source is not None and not checkout.source["Uncommitted"]
+def is_behind_service(checkout: Checkout, stack: DeployedStack, service: str) -> bool:
+    """Return whether the checkout has no newer code: it is a clean one of the commit that deployed the service, or older."""
     deploy = next(iter(_list_last_deploys(stack, [service])), None)
     head = checkout.head
-    if deploy is None or head.includes(deploy["Commit"]):
+    if deploy is None:
+        return False
+    if deploy["Commit"] == checkout.commit:
+        return checkout.source is not None and not checkout.source["Uncommitted"]
+    if head.includes(deploy["Commit"]):
         return False
     return head.is_ancestor_of(deploy["Commit"], deploy["History"]) or head.is_older_than(deploy["History"])
 

@@ -26,12 +26,9 @@ if TYPE_CHECKING:
 
 
 def check_stale_image(
-    node: DeployTargetNode,
-    project: ComposeProject,
-    reused: Mapping[str, Image],
-    lacks_newer_code: Callable[[str, str], bool],
+    node: DeployTargetNode, project: ComposeProject, reused: Mapping[str, Image], is_behind: Callable[[str], bool]
 ) -> list[Finding]:
-    """Check the only selected service. `lacks_newer_code` takes a service, and the commit that released its image."""
+    """Check the only selected service. `is_behind` reports whether the checkout has no newer code than a deployed service."""
     [name] = project.only
     builder = find_image_building_services(project).get(name, name)
     builds = plan_builds(project)
@@ -52,8 +49,7 @@ def check_stale_image(
     if not is_stale:
         return []
 
-    is_expected = node.is_development or _is_rolled_back_to(revisions, builder, digest)
-    if is_expected or lacks_newer_code(builder, _find_release_commit(revisions, builder, digest)):
+    if node.is_development or _is_rolled_back_to(revisions, builder, digest) or is_behind(builder):
         text = f"this checkout differs from the image that {name} runs: pass --build to run the checkout's code"
         return [Finding(text, Severity.NOTE)]
     text = (
@@ -75,13 +71,6 @@ def _is_rolled_back_to(revisions: Sequence[RevisionJson], service: str, digest: 
     while released and digests[released - 1] == digest:
         released -= 1
     return revisions[released].get("Note", "").startswith(ROLLBACK_NOTE_PREFIX)
-
-
-def _find_release_commit(revisions: Sequence[RevisionJson], service: str, digest: str) -> str:
-    """A later deploy may have kept the image, as with --no-build."""
-    releases = (each for each in revisions if read_deployed_image(each, service).digest == digest)
-    source = next((each.get("Source") for each in releases), None)
-    return source["Commit"] if source and not source["Uncommitted"] else ""
 
 
 def _mounts_build_context(node: DeployTargetNode, project: ComposeProject, name: str, build: ServiceImageBuild) -> bool:

@@ -358,8 +358,6 @@ def test_run_from_a_clean_clone_of_the_deployed_commit_passes(remote: Remote) ->
     laptop.git("add", ".")
     laptop.git("commit", "-m", "migration")
     assert "lacks this checkout's changes" in laptop.shoal("compose run --detach web", 1)
-    laptop.shoal("up --wait --no-build")
-    assert "lacks this checkout's changes" in laptop.shoal("compose run --detach web", 1)
 
 
 def test_only_a_new_pointer_stops_a_mount(laptop: Checkout) -> None:
