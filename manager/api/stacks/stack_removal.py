@@ -110,8 +110,10 @@ class StackRemovalApi(Endpoints):
         else:
             records = record_service_removal(view, stack, self._context.vault, removed)
         records = [*with_unselected_services(view, stack, records, removed, _list_selected_names(view, stack, body))]
-        records = [*with_removed_footprints(view, stack, records, removed, forgets=body.volumes)]
-        records = [*with_former_deploys(view, stack, records, removed, removes_volumes=body.volumes)]
+        # Without files, -v finds no volume of a stack that is already removed, so its data still needs these records.
+        forgets = body.volumes and bool(response["Steps"])
+        records = [*with_removed_footprints(view, stack, records, removed, forgets=forgets)]
+        records = [*with_former_deploys(view, stack, records, removed, removes_volumes=forgets)]
         return [*changes, *records], response
 
 

@@ -115,3 +115,13 @@ def test_port_that_was_closed_after_down_is_new_once_its_service_is_deleted(
 
     publish(laptop, "'5432:5432'", key)
     assert "publishes PostgreSQL" in laptop.shoal("up -d", code=1)
+
+
+def test_removal_that_finds_no_volume_keeps_what_was_deployed(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("KEY", "value")  # its name is recorded too, so that the second removal finds something
+    laptop.write({"compose.yaml": "services: {db: {image: db, ports: ['5432:5432'], environment: {KEY: $KEY}}}"})
+    for command in ("up --wait --yes", "down", "down -v -p shop", "up --wait"):
+        laptop.shoal(command)
+    assert laptop.service("db")["Endpoint"]["Ports"][0]["PublishedPort"] == 5432
