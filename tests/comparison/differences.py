@@ -3,6 +3,7 @@
 `limits` overrides this table: no difference can excuse lost data, a silent stop, or the stop of another file's service.
 """
 
+import re
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -158,6 +159,13 @@ def files_wait_for_deploy(check: Check, node: NodeHistory) -> bool:
 
 def other_files_need_confirmation(check: Check, node: NodeHistory) -> bool:
     return any(cause in str(check.shoal) for cause in ("Without compose.", "Without .env", "did not apply compose."))
+
+
+def empty_replacement_needs_confirmation(check: Check, node: NodeHistory) -> bool:
+    """Compose must have created the same volume in this step."""
+    volumes = re.findall(r"would start with volume (\S+), which is new and empty", str(check.shoal))
+    created = re.findall(r'Volume "?([^\s"]+)"? +Created', node.docker_result.output)
+    return node.name != "development" and bool(volumes) and set(volumes) <= set(created)
 
 
 def former_mount_is_not_inherited(check: Check, node: NodeHistory) -> bool:
@@ -512,6 +520,12 @@ DIFFERENCES = (
         ("refusal",),
         "checkouts.md",
         "`up` stops and names the fix",
+    ),
+    Difference(
+        empty_replacement_needs_confirmation,
+        ("refusal",),
+        "volumes.md",
+        "A deploy stops if a service would get a new, empty volume in place of",
     ),
     Difference(
         former_mount_is_not_inherited,
