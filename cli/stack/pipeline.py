@@ -164,7 +164,9 @@ class Deploy:
 
     def _predict_stops(self, findings: list[Finding]) -> list[Finding]:
         """A dry run finds the managers' stops. If no question, build or upload precedes it, the commit does that instead."""
-        if not (self.confirmation.needs_consent(findings) or self._images.has_pending_builds or self._stack.path_plan):
+        paths = self._stack.path_plan
+        has_uploads = paths is not None and any(delivery.needs_upload for delivery in paths.deliveries)
+        if not (self.confirmation.needs_consent(findings) or self._images.has_pending_builds or has_uploads):
             return []
         return self.fetch_stops()
 
