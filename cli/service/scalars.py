@@ -35,7 +35,7 @@ def _rollout_options(name: str) -> Decorator:
             f"{base}.FailureAction",
             f"--{name}-failure-action",
             type=click.Choice(_FAILURE_ACTIONS[name]),
-            help=f"Action on {name} failure (default pause)",
+            help=f"Action on {name} failure (default pause for a Swarm service)",
         ),
         request_field_option(
             f"{base}.MaxFailureRatio",
@@ -53,7 +53,7 @@ def _rollout_options(name: str) -> Decorator:
             f"{base}.Order",
             f"--{name}-order",
             type=click.Choice(["start-first", "stop-first"]),
-            help="Whether to stop the old task or start the new one first (default stop-first)",
+            help="Whether to stop the old task or start the new one first (default stop-first for a Swarm service)",
         ),
         request_field_option(
             f"{base}.Parallelism",

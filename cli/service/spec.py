@@ -15,7 +15,7 @@ from cli.run import health
 from cli.service.collections import LIST_OPTIONS, MAP_OPTIONS, SpecListOption, SpecMapOption, get_dotted_path
 from cli.service.scalars import CONTAINER_SPEC, HEALTHCHECK_SPEC
 from common.notation.pairs import collect_environment
-from common.notation.rollouts import apply_rollout_defaults
+from common.notation.rollouts import remove_disabled_canary
 
 Spec = dict[str, Any]
 MODES = ("replicated", "global", "replicated-job", "global-job")
@@ -50,7 +50,7 @@ def build_service_spec(ctx: click.Context) -> Spec:
     for key, values in (("CapabilityAdd", flags.cap_add), ("CapabilityDrop", flags.cap_drop), ("Args", flags.words)):
         if values:
             set_dotted_path(spec, f"{CONTAINER_SPEC}.{key}", list(values))
-    apply_rollout_defaults(spec)
+    remove_disabled_canary(spec)
     return spec
 
 
@@ -99,7 +99,7 @@ def apply_update_options(old: Spec, ctx: click.Context) -> Spec:
         spec["Schedule"] = None
     if flags.force:
         set_dotted_path(spec, "TaskTemplate.ForceUpdate", (get_dotted_path(spec, "TaskTemplate.ForceUpdate") or 0) + 1)
-    apply_rollout_defaults(spec)
+    remove_disabled_canary(spec)
     return spec
 
 

@@ -57,7 +57,7 @@ from common.notation import autoscale
 from common.notation.policies import parse_restart_policy
 from common.notation.ports import parse_expose_flag
 from common.notation.renamed import UPDATE_KEYS
-from common.notation.rollouts import apply_rollout_defaults, parse_canary_wait
+from common.notation.rollouts import parse_canary_wait, remove_disabled_canary
 from common.specs.volume_placement import single_writer_mounts
 
 Spec = dict[str, Any]
@@ -167,7 +167,7 @@ def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spe
                         f"{where}.deploy.{key}.promote_after", "requires canary, the number of tasks to update first"
                     )
                 spec["Canary"] = canary
-    apply_rollout_defaults(spec)
+    remove_disabled_canary(spec)
     _enforce_single_writer(spec, service, names, where)
     if is_pre_start_job(name):
         _report_unshared_volumes(spec, names, where)

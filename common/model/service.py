@@ -322,14 +322,15 @@ class UpdateConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Configures a rolling update or rollback.
 
     `failure_action` is pause, continue or rollback. `order` is stop-first or start-first. A `parallelism` of 0 is unlimited.
+    An empty `failure_action`, `monitor` or `order` was omitted (common/specs/rollout_config.py).
     """
 
     parallelism: Plain[Unsigned] = 1
     delay: Plain[int] = 0
-    failure_action: Plain[str] = "pause"
-    monitor: Plain[int] = 5 * SECOND
+    failure_action: Plain[str] = ""
+    monitor: Plain[int] = 0
     max_failure_ratio: Plain[float] = 0.0
-    order: Plain[str] = "stop-first"
+    order: Plain[str] = ""
 
 
 class Canary(Spec, frozen=True, kw_only=True):

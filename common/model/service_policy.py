@@ -17,7 +17,7 @@ class UpdatePolicy(Spec, frozen=True, kw_only=True):
     max_failure_ratio: float = 0.0
     order: str = STOP_FIRST
     failure_action: str = "pause"
-    is_configured: bool = False  # by the user, so it applies even if the tasks turn out to have volumes
+    is_configured: bool = False  # the user chose the order, so it applies even if the tasks turn out to have volumes
     has_trial: bool = False  # one new task must serve before any other is stopped
 
 

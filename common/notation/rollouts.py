@@ -1,13 +1,10 @@
-"""Provides parsing and defaults for the settings of rolling updates and rollbacks."""
+"""Parses the settings of canary updates."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from common.notation.units import parse_duration
-
-ROLLOUT_DEFAULTS = {"Parallelism": 1, "Monitor": 5 * 10**9, "FailureAction": "pause", "Order": "stop-first"}
-
 
 APPROVE = "approve"
 
@@ -26,10 +23,6 @@ def parse_canary_wait(text: str) -> int:
     )
 
 
-def apply_rollout_defaults(spec: dict[str, Any]) -> None:
-    """Fill in the omitted rollout settings in place, so that an explicit 0 stays distinct from the default."""
-    for name in ("UpdateConfig", "RollbackConfig"):
-        if spec.get(name) is not None:
-            spec[name] = {**ROLLOUT_DEFAULTS, **spec[name]}
+def remove_disabled_canary(spec: dict[str, Any]) -> None:
     if (canary := spec.get("Canary")) is not None and canary.get("Tasks") == 0:
         del spec["Canary"]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from common.auth import caller
 from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSpec, Task, TaskSpec, UpdateStatus
 from common.model.service_policy import ServicePolicy
-from common.notation.rollouts import ROLLOUT_DEFAULTS
+from manager.api.services.rollout_configs import with_shown_configs
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.services.policy import service_policy
@@ -98,16 +98,11 @@ _INTERNAL_SERVICE_FIELDS = (
 
 def service_spec_json(spec: ServiceSpec, policy: ServicePolicy | None = None) -> Json:
     """Serialize a spec. With its `policy`, the defaults are filled in."""
-    raw = to_json(_without_middleware_records(spec))
+    raw = to_json(with_shown_configs(_without_middleware_records(spec), policy))
     raw.setdefault("Labels", {})
     raw["TaskTemplate"] = task_spec_json(spec.task_template, defaults=policy is not None)
     raw.setdefault("Mode", {"Replicated": {"Replicas": 1}})
     if policy is not None:
-        update = {**ROLLOUT_DEFAULTS, "MaxFailureRatio": 0}
-        raw.setdefault(
-            "UpdateConfig", update | {"Order": policy.update.order, "FailureAction": policy.update.failure_action}
-        )
-        raw.setdefault("RollbackConfig", update | {"Order": policy.rollback.order})
         raw.setdefault("EndpointSpec", {}).setdefault("Mode", "vip")
     elif "EndpointSpec" in raw:
         raw["EndpointSpec"].setdefault("Mode", "vip")

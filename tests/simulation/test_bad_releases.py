@@ -349,8 +349,9 @@ def test_old_task_that_crashes_during_the_trial_is_replaced_by_the_old_version()
 
 
 def test_explicit_update_config_wins() -> None:
-    site = start_site(PORT, update_config={"parallelism": 1})
-    site.deploy("import-error", PORT, update_config={"parallelism": 1})
+    config = {"order": "stop-first", "failure_action": "pause"}
+    site = start_site(PORT, update_config=config)
+    site.deploy("import-error", PORT, update_config=config)
     assert (site.serving(), site.update_state()) == ([], "paused")
 
 

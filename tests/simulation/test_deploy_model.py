@@ -257,7 +257,9 @@ def test_restored_version_must_open_its_ports_before_the_rollback_completes() ->
     [
         ("port", {}, ("start-first", "rollback")),
         ("port-volume", {}, ("stop-first", "rollback")),
-        ("port", {"update_config": {"parallelism": 2}}, ("stop-first", "pause")),
+        ("port", {"update_config": {"parallelism": 2}}, ("start-first", "rollback")),
+        ("port", {"update_config": {"order": "stop-first"}}, ("stop-first", "rollback")),
+        ("port", {"update_config": {"failure_action": "pause"}}, ("start-first", "pause")),
     ],
 )
 def test_plan_shows_the_order_and_the_failure_action(shape: str, deploy: Any, expected: tuple[str, str]) -> None:

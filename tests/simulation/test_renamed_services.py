@@ -129,7 +129,8 @@ def test_removed_service_without_a_single_successor_stays_removed(
 @pytest.mark.parametrize(
     ("deploy", "serving"),
     [
-        ({"update_config": {"parallelism": 1}}, []),
+        ({"update_config": {"parallelism": 1}}, ["good"]),
+        ({"update_config": {"failure_action": "pause"}}, []),
         ({"update_config": {"failure_action": "rollback"}}, ["good"]),
         ({"mode": "global"}, []),
     ],

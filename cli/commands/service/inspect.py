@@ -153,10 +153,10 @@ def _rollout_fields(config: dict[str, Any]) -> dict[str, Any]:
     return {
         "Parallelism": config.get("Parallelism"),
         "Delay": duration_text(config.get("Delay") or 0) if config.get("Delay") else None,
-        "On failure": config.get("FailureAction"),
-        "Monitoring Period": duration_text(config.get("Monitor") or 0),
+        "On failure": config.get("FailureAction") or None,
+        "Monitoring Period": duration_text(config["Monitor"]) if config.get("Monitor") else None,
         "Max failure ratio": config.get("MaxFailureRatio", 0),
-        "Update order": config.get("Order"),
+        "Update order": config.get("Order") or None,
     }
 
 

@@ -23,6 +23,7 @@ from manager.api.networks.ports import local_port_owners
 from manager.api.services import reference_filters
 from manager.api.services.confined_specs import merge_client_spec, with_default_network
 from manager.api.services.deploy_progress import progress_json
+from manager.api.services.rollout_configs import without_shown_defaults
 from manager.api.web.web import service_urls
 from manager.context import Context
 from manager.loops.tasks.reaper import service_removal_changes
@@ -143,6 +144,7 @@ def admit_update_request(
         rollback = roll_back_service(view, service, keep_values=partial(keep_rotated_values, vault))
         return rollback.service, [change for change in rollback.changes if change.object is not rollback.service]
     spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
+    spec = without_shown_defaults(service, spec)
     check_manual_scaling(service, spec, version)
     view, spec, network = with_default_network(view, spec, service.spec)
     return admit_service_update(view, service, spec), network

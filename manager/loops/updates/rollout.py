@@ -21,7 +21,7 @@ from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.loops.updates.handover import expects_freed_resources, is_prepared
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
-from manager.state.services.policy import serves_requests, service_policy
+from manager.state.services.policy import declared_update, serves_requests, service_policy
 from manager.state.services.stable_version import runs_fallback_version
 from manager.state.services.task_condition import (
     TaskCondition,
@@ -315,7 +315,7 @@ class Rollout:
         periods = []
         if self._has_trial and done:
             periods += [(min(done), TRIAL_PERIOD + HANDOVER_PERIOD), (max(done), HANDOVER_PERIOD)]
-        if self.config.is_configured or not self._has_trial:
+        if declared_update(self._service.spec).monitor or not self._has_trial:
             periods += [(at, monitor) for at in done]
         deadlines = (pending_deadline(start, length, self._view.now) for start, length in periods)
         return max(filter(None, deadlines), default=None)
@@ -419,7 +419,7 @@ class Rollout:
             return False
         if self.config.failure_action == "continue":
             return True
-        if service_policy(self._service).update.is_configured:
+        if declared_update(spec).failure_action:
             return False
         if fallback is not None:
             return not fallback.healthy

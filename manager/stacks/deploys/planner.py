@@ -69,7 +69,7 @@ from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
 from manager.stacks.services.removed_services import record_removed_services
 from manager.stacks.services.renames import with_rename_fallbacks
 from manager.stacks.services.services import DesiredService, MissingReference, plan_service
-from manager.stacks.services.update_warnings import canary_warnings, update_config_warnings
+from manager.stacks.services.update_warnings import canary_warnings
 from manager.stacks.volumes import volume_warnings
 from manager.stacks.volumes.detached_volumes import (
     describe_detached_data,
@@ -192,7 +192,6 @@ def plan_deploy(
     notes += failover_notes.values()
     notes += maintenance_notes
     notes += describe_skipped_jobs(skipped_jobs)
-    notes += update_config_warnings(prepared)
     notes += warn_about_older_bases(view, prepared)
     notes += canary_warnings(planner.planned_view, prepared, planner.steps)
     image_volumes = deployment.image_volumes

@@ -92,6 +92,9 @@ _HIDDEN_FIELDS = {
 }
 _IMPLICIT_DEFAULTS = {f"{_TASK_PREFIX}RestartPolicy.Condition": "any"}  # values of omitted fields
 _DURATION_FIELDS = ("Autoscale.DownAfter", "Schedule.StartDeadline", "Canary.Quiet")
+_OMISSIBLE_FIELDS = {  # stored as "" or 0 if they are omitted
+    f"{config}.{key}" for config in ("UpdateConfig", "RollbackConfig") for key in ("FailureAction", "Monitor", "Order")
+}
 # keys that identify list entries
 _LIST_ENTRY_KEYS = (
     "Service",
@@ -224,6 +227,8 @@ def _flatten(value: Any, path: str) -> Iterator[tuple[str, str]]:
         for setting in value:
             name, _, text = setting.partition("=")
             yield f"{path}.{name}", text
+    elif path in _OMISSIBLE_FIELDS and not value:
+        return
     elif path in _DURATION_FIELDS:
         yield path, duration_text(value)
     elif isinstance(value, str):

@@ -159,7 +159,7 @@ def _find_kept_service(existing: Service, updated: Service) -> Service | None:
 
 
 def _is_same_definition(old: ServiceSpec, new: ServiceSpec) -> bool:
-    return is_same_service_spec(_without_markers(old), _without_markers(new))
+    return is_same_service_spec(_with_markers_of(new, old), new)
 
 
 def _only_name_scopes_differ(old: ServiceSpec, new: ServiceSpec) -> bool:
@@ -171,7 +171,7 @@ def _with_changed_names(
 ) -> ObjectDeployPlan:
     if _is_same_definition(old, new):
         return plan
-    fields = diff_service_specs(view, normalize_service_spec(old), normalize_service_spec(new))
+    fields = _diff_definitions(view, old, new)
     return plan._replace(step=replace(plan.step, action="update", fields=[*fields, *plan.step.fields]))
 
 
@@ -272,7 +272,7 @@ def _plan_unchanged_service(
 
 
 def _describe_update(view: StoreView, desired: DesiredService, existing: Service, updated: Service) -> DeployPlanStep:
-    fields = [*diff_service_specs(view, normalize_service_spec(existing.spec), normalize_service_spec(updated.spec))]
+    fields = _diff_definitions(view, existing.spec, updated.spec)
     if existing.stopped:
         fields.append(_STARTED)
     if _is_update_stuck(existing) and existing.update_status:
@@ -290,17 +290,22 @@ def _describe_update(view: StoreView, desired: DesiredService, existing: Service
 
 def plan_service_update(view: StoreView, old: Service, new: Service) -> DeployPlanStep:
     """Return the plan step for a direct service update, outside a stack deploy."""
-    fields = diff_service_specs(view, normalize_service_spec(old.spec), normalize_service_spec(new.spec))
+    fields = _diff_definitions(view, old.spec, new.spec)
     return _with_restarts(
         view, DeployPlanStep(kind="service", name=new.spec.name, action="update", fields=fields), old, new
     )
 
 
-def _without_markers(spec: ServiceSpec) -> ServiceSpec:
-    labels = {
-        name: value for name, value in spec.labels.items() if name not in (COMPOSE_MODE_LABEL, RETAINS_DATA_LABEL)
-    }
-    return replace(spec, labels=labels, confined=False)
+def _diff_definitions(view: StoreView, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
+    return diff_service_specs(view, normalize_service_spec(_with_markers_of(new, old)), normalize_service_spec(new))
+
+
+def _with_markers_of(source: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
+    """Return `spec` as the same kind of service as `source`, so that the same defaults apply when they are compared."""
+    markers = (COMPOSE_MODE_LABEL, RETAINS_DATA_LABEL)
+    labels = {name: value for name, value in spec.labels.items() if name not in markers}
+    labels |= {name: value for name, value in source.labels.items() if name in markers}
+    return replace(spec, labels=labels, confined=source.confined)
 
 
 def _resolve_file_references(view: StoreView, desired: DesiredService, spec: ServiceSpec) -> ServiceSpec:

@@ -1,6 +1,7 @@
 """Resolves how a service is updated and rolled back. Admission stores the result, and the loops and plans read it.
 
-The policy is a pure function of the spec. docs/reference/updates.md has the same rules as a table.
+The policy is a pure function of the spec. docs/reference/updates.md has the same rules as a table. A key that a config
+does not declare (common/specs/rollout_config.py) has the value that it would have without the config.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, 
 from common.model.service import Reservation
 from common.model.service_policy import START_FIRST, STOP_FIRST, ServicePolicy, UpdatePolicy
 from common.specs.devices import NVIDIA_RUNTIME
+from common.specs.rollout_config import declared_config
 from manager.state.software import must_run_alone
 from manager.state.tasks.specs import host_mode_ports, is_rolling_back, is_trying_rotated_values, route_ports
 from manager.state.volumes.slot_pins import has_pinned_ports
@@ -31,8 +33,8 @@ def choose_update_order(spec: ServiceSpec) -> UpdateOrder:
         return UpdateOrder(STOP_FIRST, "it has a node-local port")
     if _inherits_anonymous_volume(spec):
         return UpdateOrder(STOP_FIRST, "it has an anonymous volume")
-    if spec.update_config:
-        return UpdateOrder(spec.update_config.order or STOP_FIRST, "its update_config decides")
+    if order := declared_update(spec).order:
+        return UpdateOrder(order, "its update_config decides")
     if replaces_despite_failure(spec):
         return UpdateOrder(STOP_FIRST, "the node is for development")
     if not is_exposed(spec):
@@ -47,17 +49,13 @@ def replaces_despite_failure(spec: ServiceSpec) -> bool:
     return spec.update_config is None and runtime_policy(spec.labels).replaces_despite_failure
 
 
-def requests_guarded_overlap(spec: ServiceSpec) -> bool:
-    """Return whether a `shoal up` service's `update_config` asks for the treatment that a routed service gets by default."""
-    config = spec.update_config
-    if config is None or not runtime_policy(spec.labels).guards_updates:
-        return False
-    return choose_update_order(spec).order == START_FIRST and config.failure_action == "rollback"
+def declared_update(spec: ServiceSpec) -> UpdateConfig:
+    return declared_config(spec, spec.update_config)
 
 
 def must_reopen_ports(spec: ServiceSpec) -> bool:
     """Return whether a new task fails unless it listens, because the user has asked for an overlap or set a `ready_timeout`."""
-    requests_overlap = spec.update_config is not None and choose_update_order(spec).order == START_FIRST
+    requests_overlap = declared_update(spec).order == choose_update_order(spec).order == START_FIRST
     return requests_overlap or READY_TIMEOUT_LABEL in spec.labels
 
 
@@ -92,49 +90,51 @@ def resolve_policy(spec: ServiceSpec) -> ServicePolicy:
 
 def _resolve_update(spec: ServiceSpec) -> UpdatePolicy:
     order = choose_update_order(spec).order
-    if spec.update_config:
-        has_trial = requests_guarded_overlap(spec) and spec.canary is None
-        return replace(_configured_policy(spec.update_config), order=order, has_trial=has_trial)
     if replaces_despite_failure(spec):
         return UpdatePolicy(order=order, parallelism=0, failure_action="continue")
-    if runtime_policy(spec.labels).guards_updates:
-        return UpdatePolicy(order=order, failure_action="rollback", has_trial=True)
-    return UpdatePolicy(order=order)
+    if not runtime_policy(spec.labels).guards_updates:
+        return _apply_config(UpdatePolicy(order=order), declared_update(spec))
+
+    policy = _apply_config(UpdatePolicy(order=order, failure_action="rollback"), declared_update(spec))
+    if runtime_policy(spec.labels).replaces_despite_failure:  # a development node has no trial by default
+        return replace(policy, has_trial=policy.failure_action == "rollback")
+    return replace(policy, has_trial=policy.failure_action != "continue")
 
 
 def _resolve_rollback(spec: ServiceSpec) -> UpdatePolicy:
-    if spec.rollback_config:
-        order = choose_update_order(replace(spec, update_config=spec.rollback_config)).order
-        return replace(_configured_policy(spec.rollback_config), order=order)
-    if (is_exposed(spec) or requests_guarded_overlap(spec)) and not find_overlap_obstacle(spec):
-        return UpdatePolicy(order=choose_update_order(spec).order)
-    return UpdatePolicy(order=STOP_FIRST)
+    declared = declared_config(spec, spec.rollback_config)
+    if declared.order:
+        order = choose_update_order(replace(spec, update_config=declared)).order
+    elif find_overlap_obstacle(spec):
+        order = STOP_FIRST
+    else:
+        order = choose_update_order(spec).order
+    return _apply_config(UpdatePolicy(order=order), declared)
 
 
 def active_update_policy(service: Service) -> UpdatePolicy:
     """Return the policy of the service's current update or rollback."""
     policy = service_policy(service)
     if is_trying_rotated_values(service):
-        chosen = policy.rollback if policy.update.is_configured else policy.update
-        return replace(chosen, failure_action="rollback")
+        return replace(policy.rollback, failure_action="rollback", has_trial=policy.update.has_trial)
     if is_rolling_back(service):
         return policy.rollback
     if service.fallback is not None or replaces_despite_failure(service.spec):
         return policy.update
-    if policy.update.is_configured:
-        return replace(policy.update, has_trial=False)
-    return replace(policy.update, failure_action="pause", has_trial=False)  # there is no stable version to restore
+    failure_action = declared_update(service.spec).failure_action or "pause"  # there is no stable version to restore
+    return replace(policy.update, failure_action=failure_action, has_trial=False)
 
 
-def _configured_policy(config: UpdateConfig) -> UpdatePolicy:
-    default = UpdatePolicy()
-    return UpdatePolicy(
-        parallelism=config.parallelism,
-        delay=config.delay,
-        monitor=config.monitor or default.monitor,
-        max_failure_ratio=config.max_failure_ratio,
-        failure_action=config.failure_action or default.failure_action,
-        is_configured=True,
+def _apply_config(default: UpdatePolicy, declared: UpdateConfig) -> UpdatePolicy:
+    """Return `default` with the declared keys. The caller has chosen the order, which a config cannot always decide."""
+    return replace(
+        default,
+        parallelism=declared.parallelism,
+        delay=declared.delay,
+        monitor=declared.monitor or default.monitor,
+        max_failure_ratio=declared.max_failure_ratio,
+        failure_action=declared.failure_action or default.failure_action,
+        is_configured=bool(declared.order),
     )
 
 

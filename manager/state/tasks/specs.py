@@ -34,6 +34,7 @@ from common.model.service import (
     TaskRestartPolicy,
 )
 from common.model.shared import EMPTY_LABEL, EXTERNAL_LABEL, BindOptions, HealthConfig, Mount, VolumeOptions
+from common.specs.rollout_config import declared_config
 from common.specs.volume_labels import PLACEMENT_LABELS
 from common.web.service_routes import all_web_routes, explicit_web_routes
 from manager.state.tasks.scale import preserve_autoscaled_replicas
@@ -226,16 +227,13 @@ def normalize_service_spec(spec: ServiceSpec) -> ServiceSpec:
         task_template=_normalize_template(spec.task_template),
         networks=[],
         endpoint_spec=replace(endpoint, mode=endpoint.mode or "vip"),
-        update_config=_normalize_update_config(spec.update_config),
-        rollback_config=_normalize_update_config(spec.rollback_config),
+        update_config=_normalize_update_config(spec, spec.update_config),
+        rollback_config=_normalize_update_config(spec, spec.rollback_config),
     )
 
 
-def _normalize_update_config(config: UpdateConfig | None) -> UpdateConfig:
-    actual, default = config or UpdateConfig(), UpdateConfig()
-    return replace(
-        actual, failure_action=actual.failure_action or default.failure_action, order=actual.order or default.order
-    )
+def _normalize_update_config(spec: ServiceSpec, config: UpdateConfig | None) -> UpdateConfig:
+    return declared_config(spec, config or UpdateConfig())
 
 
 def without_mutable_fields(spec: TaskSpec) -> TaskSpec:

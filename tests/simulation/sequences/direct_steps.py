@@ -154,7 +154,6 @@ class DirectSteps:
 
 def _rolls_back(service: dict) -> bool:
     """Return whether a failed update is undone. A spec from `stack deploy` has Swarm's default, which is to pause."""
-    config = service["Spec"].get("UpdateConfig")
-    if config is None:
-        return "shoal.as-project" in service["Spec"]["Labels"]
-    return config.get("FailureAction") == "rollback"
+    if action := service["Spec"].get("UpdateConfig", {}).get("FailureAction"):
+        return action == "rollback"
+    return "shoal.as-project" in service["Spec"]["Labels"]

@@ -18,7 +18,7 @@ EDITS = {  # each field's weight and values
     "db": (1, "db store"),
     "replicas": (2, "1 2 3"),
     "canary": (1, "no no yes"),
-    "rollout": (0.7, "none none safe delay"),
+    "rollout": (0.7, "none delay safe pause"),
     "health": (0.7, "yes yes no"),
     "storage": (0.7, "none none database"),
     "copies": (1, "0 1 2"),

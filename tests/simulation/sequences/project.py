@@ -60,7 +60,7 @@ class Project:
     proxy: str = "none"  # takes over the route and the port, which makes the site a backend; requires virtual time
     replicas: str = "1"
     canary: str = "no"
-    rollout: str = "none"  # the site's `update_config` without a canary: only a "delay", or a "safe" one
+    rollout: str = "none"  # the site's `update_config` without a canary: only a "delay", "safe" or "pause"
     copies: str = "0"
     port: str = "none"
     route: str = "www"
@@ -91,7 +91,7 @@ class Project:
     @property
     def is_guarded(self) -> bool:
         """Whether a failed update of the site is rolled back."""
-        return self.canary == "yes" or self.rollout != "delay"
+        return self.canary == "yes" or self.rollout != "pause"
 
     @property
     def hostnames(self) -> dict[str, str]:
@@ -223,4 +223,5 @@ class Project:
         if self.canary == "yes":
             service["deploy"]["update_config"] = {"canary": 1, **safe}
         elif self.rollout != "none":
-            service["deploy"]["update_config"] = {"delay": "2s", **(safe if self.rollout == "safe" else {})}
+            keys = {"delay": {}, "safe": safe, "pause": {"failure_action": "pause", "order": "stop-first"}}
+            service["deploy"]["update_config"] = {"delay": "2s", **keys[self.rollout]}

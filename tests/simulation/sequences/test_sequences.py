@@ -90,6 +90,7 @@ SEQUENCES = {
     "variables after the return to a direct update": "up; undo-update web; service-rollback web; variable apply 19",
     "service rollback to Swarm's rules": "edit uploads web; edit migrate none; stack-deploy; service-rollback web; up",
     "update_config with only a delay": "edit rollout delay; up; edit fault web-crash; up",
+    "update_config that pauses": "edit rollout pause; up; edit fault web-crash; up",
     "read-only host path": (
         "edit storage readonly; edit uploads shared; edit copies 1; up; drain 0; heal; "
         "replace-node 2; shutdown 1 80; heal; down"
@@ -177,7 +178,7 @@ SEQUENCES = {
         f"{NEXT}; edit fault web-crash; interrupt INT 1 up; stop worker; start worker"
     ),
     "rollback with only a revision that never worked": (
-        "edit rollout delay; edit fault web-hang; detach; edit fault none; up; rollback"
+        "edit rollout pause; edit fault web-hang; detach; edit fault none; up; rollback"
     ),
     "prune before a rollback": (
         "up; edit volume data2; edit network back; up; edit dbenv next; up; stop all; prune; rollback-to 0"

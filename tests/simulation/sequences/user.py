@@ -159,8 +159,6 @@ class StackUser:
 
     def do_up(self, *flags: str) -> None:
         result = self._interruptible("up", "--wait", *flags)
-        if not self.file.is_guarded and not self._interruption:
-            require("failure_action" in result.output, "lost-default-is-named", result.output)
         if result.code == 0 or not self._interruption:
             self.check_up(result)
 

@@ -27,6 +27,7 @@ from common.model.stop_reason import StopReason
 from common.model.task import MAX_HOLD_TIME, NetworkUse
 from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
+from common.specs.rollout_config import keeps_omitted_defaults
 from manager.loops.workqueue import ControlLoopError
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.stacks.rollbacks.rotated_service import keep_rotated_values
@@ -234,7 +235,8 @@ class World(Simulation):
 
     def _observe_service(self, service: Service, *, is_new: bool) -> None:
         config = service.spec.update_config
-        starts_first = config.order == "start-first" if config else bool(service.spec.web)
+        has_order = config is not None and (config.order or not keeps_omitted_defaults(service.spec))
+        starts_first = config.order == "start-first" if has_order else bool(service.spec.web)
         stops_first = is_new or not starts_first
         self._observe_container(
             parse_environment(service.spec.task_template.container_spec.env), stops_first=stops_first

@@ -96,7 +96,7 @@ def test_service_is_translated_to_spec(tmp_path: Path) -> None:
                 {"Protocol": "tcp", "TargetPort": 80, "PublishMode": "ingress", "PublishedPort": 8080},
             ]
         },
-        "UpdateConfig": {"Parallelism": 2, "Monitor": 5 * 10**9, "FailureAction": "pause", "Order": "start-first"},
+        "UpdateConfig": {"Parallelism": 2, "Order": "start-first"},
     }
     assert container == {
         "Image": "web:7",

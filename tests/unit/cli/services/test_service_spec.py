@@ -83,13 +83,7 @@ def test_default_service_spec() -> None:
             "--update-parallelism 0 --update-delay 1s",
             {
                 **spec_with_container(),
-                "UpdateConfig": {
-                    "Parallelism": 0,
-                    "Delay": 1000000000,
-                    "Monitor": 5000000000,
-                    "FailureAction": "pause",
-                    "Order": "stop-first",
-                },
+                "UpdateConfig": {"Parallelism": 0, "Delay": 1000000000},
             },
         ),
     ],
@@ -175,15 +169,10 @@ def test_update_keeps_other_fields_and_does_not_mutate_old_spec() -> None:
     assert repr(EXISTING_SPEC) == before
 
 
-def test_update_creates_missing_sections_with_defaults() -> None:
+def test_update_creates_missing_sections() -> None:
     old = {**spec_with_container(), "UpdateConfig": None}
     spec = spec_from_update(old, "--update-order", "start-first", "--limit-cpu", "1")
-    assert spec["UpdateConfig"] == {
-        "Parallelism": 1,
-        "Monitor": 5000000000,
-        "FailureAction": "pause",
-        "Order": "start-first",
-    }
+    assert spec["UpdateConfig"] == {"Order": "start-first"}
     assert spec["TaskTemplate"]["Resources"] == {"Limits": {"NanoCPUs": 1000000000}}
 
 
