@@ -45,8 +45,8 @@ _PROBLEM_INDENT = " " * len("warning  ")
 class StatusReport:
     """Formats a response of the status endpoint. `addresses` holds the URLs and ports by service name.
 
-    With `trunc`, the least important rows are omitted if the report would be higher than the screen. Only the failover fixes
-    of a stack without problems can exceed it.
+    With `trunc`, the least important rows are omitted if the report would be higher than the screen. Only the services that
+    have an address or a problem, and the failover fixes of a stack without problems, can exceed it.
     """
 
     def __init__(
@@ -135,7 +135,10 @@ class StatusReport:
         return _fit_rows(rows, self._limit(_MAX_REQUEST_LINES), "routes")
 
     def _service_section(self, height: int) -> list[str]:
-        services = sorted(self._status["Services"], key=lambda service: _LEVELS.index(service["Level"]))
+        essential = self._find_essential_services()
+        services = sorted(
+            self._status["Services"], key=lambda each: (_LEVELS.index(each["Level"]), each["Name"] not in essential)
+        )
         if not services and self._preview_section():
             return []
         if not services:
@@ -153,7 +156,19 @@ class StatusReport:
             rows.append(self._address_lines(start, indent, self._addresses.get(service["Name"], ())))
         if sum(map(len, rows)) > height - 2:
             rows = [row[:_MAX_CROWDED_ROW_LINES] for row in rows]
-        return ["", header, *_fit_rows(rows, height - 2, "services")]
+
+        lines = [line for row in rows[: len(essential)] for line in row]
+        return ["", header, *lines, *_fit_rows(rows[len(essential) :], height - 2 - len(lines), "services")]
+
+    def _find_essential_services(self) -> set[str]:
+        """Return the names of the services that are never omitted."""
+        problems = (*self._status["Problems"], *self._status["Notices"])
+        subjects = {problem.get("Subject") for problem in problems}
+        return {
+            each["Name"]
+            for each in self._status["Services"]
+            if each["Level"] != "ok" or each["Name"] in subjects or self._addresses.get(each["Name"])
+        }
 
     def _address_lines(self, start: str, indent: str, addresses: Sequence[str]) -> list[str]:
         """Return one line per address. An address that is too long for its column gets a whole line, so that it stays usable."""
@@ -281,7 +296,7 @@ def _summarize_status(status: StatusJson) -> str:
 
 def _fit_rows(rows: Sequence[Sequence[str]], height: int, noun: str) -> list[str]:
     """Return the lines of as many whole rows as fit into `height` lines, and a note about the others."""
-    if sum(map(len, rows)) <= height:
+    if not rows or sum(map(len, rows)) <= height:
         return [line for row in rows for line in row]
     lines: list[str] = []
     shown = 0

@@ -43,7 +43,7 @@ def test_large_report_fits_one_screen_and_shows_failures_first() -> None:
     services = [*(service(f"shop_{'long' * 12}{number}") for number in range(50)), service("shop_zulu", "error")]
     problem = {"Level": "error", "Text": "\033[2J" + "crash " * 200, "Remedy": "check the logs"}
     status = report("error", Services=services, Volumes=[volume("v" * 70)] * 9, Problems=[problem] * 9)
-    addresses = {each["Name"]: [f"https://{'a' * 60}.example.com", "http://localhost:8080"] for each in services}
+    addresses = {each["Name"]: [f"https://{'a' * 60}.example.com", "http://localhost:8080"] for each in services[-1:]}
 
     lines = StatusReport(status, addresses).lines()
     assert len(lines) <= 23
@@ -52,6 +52,19 @@ def test_large_report_fits_one_screen_and_shows_failures_first() -> None:
     assert "\033" not in "".join(lines)
     assert {"         → check the logs", "… and 7 more: add --no-trunc to list all problems"} <= {*lines}
     assert sum("check the logs" in line for line in StatusReport(status, addresses, trunc=False).lines()) == 9
+
+
+@pytest.mark.parametrize("routed", [1, 30])
+def test_services_with_an_address_or_a_problem_are_never_omitted(routed: int) -> None:
+    sites = [f"shop_web{number}" for number in range(routed)]
+    services = [*(service(f"shop_job{number}") for number in range(30)), *map(service, sites), service("shop_zulu")]
+    notice = {"Level": "warning", "Text": "it is slow", "Remedy": "", "Subject": "shop_zulu"}
+    addresses = {name: ["https://shop.example.com"] for name in sites}
+
+    lines = StatusReport(report(Services=services, Notices=[notice]), addresses).lines()
+    assert sum(line.startswith(("web", "zulu")) for line in lines) == routed + 1
+    assert any(line.endswith("more: add --no-trunc to list all services") for line in lines)
+    assert (len(lines) <= 23) == (routed == 1)
 
 
 @pytest.mark.parametrize("count", [1, 5, 15, 16, 17, 18, 19, 50])
