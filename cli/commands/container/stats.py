@@ -13,6 +13,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.urls import object_path
 from cli.commands.container.ls import list_containers
+from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_trunc_option
 from cli.flags.types import TIMESTAMP
@@ -20,6 +21,7 @@ from cli.names.containers import resolve_container_ids, resolve_services
 from cli.session import CliSession
 from cli.show import history
 from cli.show.listing import print_list
+from cli.show.node_scope import format_single_node_hint
 from cli.show.usage import ContainerUsage, raw_usage_fields, stats_columns, usage_from_stats
 from cli.stack.arguments import targets_argument
 
@@ -30,6 +32,7 @@ REFRESH_INTERVAL = 1.0  # seconds
 DEFAULT_COLUMNS = ["ID", "Name", "CPUPerc", "MemUsage", "MemPerc", "NetIO", "BlockIO", "PIDs"]
 _HISTORY_PATH = "shoal/v1/cluster/usage/history"
 _CLEAR_SCREEN = "\033[H\033[2J"
+_WIDER_SCOPES = "Run `shoal stats STACK` for one stack, or add --cluster for all nodes."
 
 
 @click.command(
@@ -69,17 +72,22 @@ def stats(
         return
     if nodes:
         raise click.UsageError("--nodes requires --since: run `shoal node stats` for current usage")
-    print_stats(
-        StatsCollector(session.client, names, everything, cluster), form, no_stream=no_stream, trunc=not no_trunc
-    )
+
+    hint = ""
+    if not (cluster or names or form):
+        hint = format_single_node_hint(session.endpoint, "containers", _WIDER_SCOPES)
+    collector = StatsCollector(session.client, names, everything, cluster)
+    print_stats(collector, form, no_stream=no_stream, trunc=not no_trunc, hint=hint)
 
 
-def print_stats(collector: StatsCollector, form: str, *, no_stream: bool, trunc: bool) -> None:
+def print_stats(collector: StatsCollector, form: str, *, no_stream: bool, trunc: bool, hint: str = "") -> None:
+    """Print `hint` to stderr below the first table, and again whenever the screen was cleared."""
     live = not no_stream
+    clears_screen = live and sys.stdout.isatty()
     collector.refresh_containers()
     while True:
         usage = collector.latest_usage(wait=no_stream)
-        if live and sys.stdout.isatty():
+        if clears_screen:
             sys.stdout.write(_CLEAR_SCREEN)
         print_list(
             usage,
@@ -91,6 +99,11 @@ def print_stats(collector: StatsCollector, form: str, *, no_stream: bool, trunc:
             raw=raw_usage_fields,
         )
         sys.stdout.flush()
+        if hint:
+            echo(hint, err=True)
+        if not clears_screen:
+            hint = ""
+
         if not live or (collector.has_names and collector.all_streams_ended):
             return
         time.sleep(REFRESH_INTERVAL)
