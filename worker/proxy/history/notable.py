@@ -1,4 +1,7 @@
-"""Keeps the latest slow and failed requests of each route for a week, without their queries, headers, bodies or clients."""
+"""Keeps the latest slow and failed requests of each route for a week, without their queries, headers, bodies or clients.
+
+A maintenance page is no failure, although its status is 503.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +26,7 @@ from worker.proxy.sites import ProxySite
 MAX_REQUESTS_PER_ROUTE = 20  # slow ones, and as many failed ones
 MAX_PATH_LENGTH = 200  # characters
 RETENTION = 7 * 86400  # seconds
+REOPENING_TIME = 10.0  # seconds for which HAProxy may still serve the page after maintenance has ended
 
 log = structlog.get_logger()
 
@@ -33,6 +37,7 @@ class NotableRequestLog:
     def __init__(self, file: Path) -> None:
         self._file = file
         self._sites: dict[str, ProxySite] = {}  # by backend
+        self._reopened_at: dict[str, float] = {}  # when maintenance ended, by backend
         self._requests: dict[tuple[str, bool], deque[NotableRequest]] = {}  # by route and whether they failed
         self._has_changed = False
 
@@ -43,12 +48,14 @@ class NotableRequestLog:
                 self._add(request)
 
     def set_sites(self, sites: Iterable[ProxySite]) -> None:
+        closed = {name: time.time() for name, site in self._sites.items() if site.route.maintenance}
         self._sites = {site.name: site for site in sites}
+        self._reopened_at = {name: at for name, at in (self._reopened_at | closed).items() if name in self._sites}
 
     def observe(self, record: RequestRecord, names: AccessLogNameMap) -> None:
         site = self._sites.get(record.backend)
         cause = _describe_cause(record)
-        if site is None or not cause:
+        if site is None or not cause or self._is_maintenance_page(site, record):
             return
 
         request = NotableRequest(
@@ -80,6 +87,11 @@ class NotableRequestLog:
         finally:
             if self._has_changed:
                 self._write(self._take_snapshot())
+
+    def _is_maintenance_page(self, site: ProxySite, record: RequestRecord) -> bool:
+        if record.service_id or record.found_no_task:
+            return False
+        return site.route.maintenance or record.finished_at < self._reopened_at.get(site.name, 0) + REOPENING_TIME
 
     def _add(self, request: NotableRequest) -> None:
         key = request.route, request.has_failed

@@ -44,6 +44,17 @@ def test_downloads_quick_cancellations_and_old_failures_are_not_listed(log: Nota
     assert observe(log, age=RETENTION + 1, status=500) == []
 
 
+def test_maintenance_pages_displace_no_error(log: NotableRequestLog) -> None:
+    page = {"status": 503, "server": "<NOSRV>", "termination": "PR"}
+    errors = observe(log, status=500)
+    for is_closed in (True, False):  # HAProxy reloads a moment after maintenance has ended
+        log.set_sites([ProxySite(ROUTE, (ServiceBackendPool("s1", WebRoute(host=ROUTE, maintenance=is_closed)),))])
+        assert observe(log, **page) == errors
+
+    assert len(observe(log, status=503, server="<NOSRV>", termination="SC")) == 2  # no task is ready
+    assert len(observe(log, age=-60, **page)) == 3  # the route is disabled
+
+
 async def test_requests_survive_a_restart(log: NotableRequestLog, tmp_path: Path) -> None:
     running = asyncio.create_task(log.run())
     await asyncio.sleep(0)
