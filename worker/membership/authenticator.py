@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Set
 from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import NamedTuple
 
@@ -103,9 +103,25 @@ class UserAuthenticator:
             raise self._stale_cache_error(digest) from None
         return await self._authenticate(digest, "session")
 
-    async def authenticate_certificate(self, der: bytes) -> AuthenticatedUser:
-        """Authenticate a client certificate that TLS has verified. Raises Unauthorized or Unavailable."""
-        return await self._authenticate(users_api.credential_digest(der), "certificate")
+    async def authenticate_certificate(self, der: bytes, user_ids: Set[str]) -> AuthenticatedUser:
+        """Authenticate a client certificate that TLS has verified. Raises Unauthorized or Unavailable.
+
+        `user_ids` holds its common name, which only serves to explain a rejection.
+        """
+        try:
+            return await self._authenticate(users_api.credential_digest(der), "certificate")
+        except Unauthorized:
+            raise Unauthorized(self._explain_rejected_certificate(user_ids)) from None
+
+    def _explain_rejected_certificate(self, user_ids: Set[str]) -> str:
+        """The cluster has issued the certificate, and TLS would have rejected an expired one."""
+        user = next(filter(None, map(self._users.get, user_ids)), None)
+        if user is None:
+            return "your access was revoked: the certificate's user has been removed. Ask an admin of the cluster for access"
+        return (
+            f"the certificate of user {user.name} was revoked or has expired: ask an admin for a new context, "
+            f"which `shoal user renew {user.name}` writes. With single sign-on, run `shoal login`"
+        )
 
     async def redeem_ticket(self, key: str, *, at_domain: bool = False) -> AuthenticatedUser:
         """Redeem a single-use ticket. Raises Unauthorized or Unavailable."""
@@ -142,7 +158,9 @@ class UserAuthenticator:
             raise self._stale_cache_error(digest) from None
         user, credential = self._credentials.get(digest) or (None, None)
         if user is None or credential is None or credential.expires_at <= time.time():
-            raise Unauthorized(f"the {kind} is invalid or has expired: {_describe_replacement(kind)}")
+            raise Unauthorized(
+                f"the {kind} is invalid or has expired, or it was revoked: {_describe_replacement(kind)}"
+            )
         self._record_use(user, credential)
         return AuthenticatedUser(user, digest)
 
@@ -351,8 +369,6 @@ def _may_revoke_itself(request: web.Request) -> bool:
 def _describe_replacement(kind: str) -> str:
     if kind == "session":
         return "sign in again"
-    if kind == "certificate":
-        return "an admin can issue a new context with `shoal user renew USER`. With single sign-on, run `shoal login`"
     return "an admin can issue a new one with `shoal user renew USER --token` or `shoal user tokens USER --add NAME`"
 
 

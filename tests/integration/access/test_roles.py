@@ -9,6 +9,7 @@ from aiohttp import web
 
 from common.api import http
 from common.auth import caller
+from common.identity.requests import generate_key_and_csr
 from manager.api.access.users import PATH
 from tests.harness.manager import endless_response
 from tests.harness.users import UserApi, serve_user_api
@@ -59,6 +60,22 @@ async def test_user_and_client_certificates_are_accepted_but_not_node_ones(api: 
     for context in (node, same_ca_node):
         async with api.session(context) as session, session.get("/info") as response:
             assert response.status == 401
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "message"),
+    [("DELETE", "alice", "your access was revoked"), ("POST", "alice/renew", "`shoal user renew alice`")],
+)
+async def test_revoked_certificate_is_explained(api: UserApi, method: str, path: str, message: str) -> None:
+    context = await api.create_certificate_user("alice", "admin")
+    await api.call(method, f"{PATH}/{path}", {"CSR": generate_key_and_csr()[1]})
+
+    body: dict = {}
+    async with asyncio.timeout(10), api.session(context) as session:
+        while message not in body.get("message", ""):  # the node's cache follows the store
+            async with session.get("/info") as response:
+                body = await response.json()
+    assert response.status == 401
 
 
 async def test_anonymous_request_is_rejected_and_disconnected(api: UserApi) -> None:

@@ -84,7 +84,10 @@ class ApiAuthenticator:
         if certificate := connection.getpeercert():
             units = _subject_values(certificate["subject"], "organizationalUnitName")  # type: ignore[arg-type]
             if _USER_OU in units:
-                return await self._users.authenticate_certificate(connection.getpeercert(binary_form=True) or b"")
+                names = _subject_values(certificate["subject"], "commonName")  # type: ignore[arg-type]
+                return await self._users.authenticate_certificate(
+                    connection.getpeercert(binary_form=True) or b"", names
+                )
             # Reject node certificates first, because --tls-ca may include the cluster's root CA.
             if units.isdisjoint(ROLES_BY_OU) and self._tls.is_signed_by_tls_ca(connection):
                 return None
