@@ -90,6 +90,8 @@ def print_service_logs(
         except ApiError as error:
             if error.code != ErrorCode.UNKNOWN_ENDPOINT or query.get("grep"):  # Docker Engine filters only by time
                 raise
+    if str(query.get("tail")).isdecimal():
+        query = {**query, "tail_replicas": True}
     if match.stack:
         print_stream(stack_api_path(match.stack, "logs"), False)
     elif query.get("follow") and len(match.services) > 1:

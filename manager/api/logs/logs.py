@@ -115,10 +115,11 @@ class LogsApi(Endpoints):
         tty = not framed and any(_has_tty(self._context, task) for task in tasks)
         content_type = "application/vnd.docker.raw-stream" if tty else "application/vnd.docker.multiplexed-stream"
         timestamps = http.query_bool(request, "timestamps")
+        tails_replicas = http.query_bool(request, "tail_replicas")
 
         async def frames() -> AsyncGenerator[bytes, None]:
             merged = MergedTaskLogs(self._context, options, new_task_filter if options.follow else None)
-            async with aclosing(merged.lines(tasks, archives)) as lines:
+            async with aclosing(merged.lines(tasks, archives, tails_replicas=tails_replicas)) as lines:
                 async for line in lines:
                     text = _format_line(line, timestamps=timestamps, details=options.details)
                     yield text if tty else bytes((line.stream, 0, 0, 0)) + len(text).to_bytes(4, "big") + text

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import NamedTuple
@@ -16,6 +16,7 @@ from common.protocol.log_details import format_task_details
 from common.protocol.wire import ArchiveSelector, LogRequest
 from manager.api.logs.log_merge import IDLE_LOG_TIMEOUT, LogMerger
 from manager.api.logs.log_reader import TaskLogReader
+from manager.api.logs.replica_tail import count_task_lines, divide_tail
 from manager.context import Context
 from manager.state.tasks.slots import group_by_slot
 from manager.store.base import CommitEvent
@@ -44,12 +45,17 @@ class MergedTaskLogs:
         self._started_task_ids: set[str] = set()
 
     async def lines(
-        self, tasks: list[Task], archives: Sequence[ArchiveSelector] = ()
+        self, tasks: list[Task], archives: Sequence[ArchiveSelector] = (), *, tails_replicas: bool = False
     ) -> AsyncGenerator[TaskLogLine, None]:
+        """With `tails_replicas`, the tasks of a slot share one `tail`."""
         events = self._context.store.watch()
+        tails = await self._choose_tails(tasks, tails_replicas)
         try:
             async with asyncio.TaskGroup() as group:
-                readers = [self._start_reader(group, task, self._options) for task in tasks]
+                readers = [
+                    self._start_reader(group, task, replace(self._options, tail=tails.get(task.id, 0)))
+                    for task in tasks
+                ]
                 readers += [self._start_archive_reader(group, archive) for archive in archives]
                 if self._new_task_filter:
                     readers.append(
@@ -66,6 +72,11 @@ class MergedTaskLogs:
                     reader.cancel()
         except* GeneratorExit:  # the client disconnected during a yield
             pass
+
+    async def _choose_tails(self, tasks: list[Task], tails_replicas: bool) -> Mapping[str, int]:
+        if tails_replicas and self._options.tail > 0:
+            return await divide_tail(tasks, self._options.tail, partial(count_task_lines, self._context, self._options))
+        return {task.id: self._options.tail for task in tasks}
 
     def _start_reader(self, group: asyncio.TaskGroup, task: Task, options: LogRequest) -> asyncio.Task[None]:
         self._started_task_ids.add(task.id)

@@ -1,12 +1,15 @@
 """Tests merging the logs of a service's tasks."""
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncGenerator
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from typing import cast
 
-from common.model import Task, TaskState, TaskStatus
+import pytest
+
+from common.model import Task, TaskState, TaskStatus, Version
 from common.protocol.wire import LogChunk, LogRequest
 from manager.api.logs.merged_logs import MergedTaskLogs
 from manager.context import Context
@@ -64,3 +67,38 @@ async def test_tail_does_not_apply_to_a_task_that_starts_later() -> None:
         await store.commit([PutObject(Task(id="new", service_id="s1", node_id="n1", status=running))])
         assert (await anext(lines)).data == b"0"
         await lines.aclose()
+
+
+def _task(number: int, state: TaskState, *, version: int = 1, slot: int = 1) -> Task:
+    desired = TaskState.RUNNING if state is TaskState.RUNNING else TaskState.SHUTDOWN
+    return Task(
+        id=str(number),
+        service_id="s1",
+        slot=slot,
+        created_at=BASE_TIME + timedelta(seconds=number),
+        spec_version=Version(index=version),
+        desired_state=desired,
+        status=TaskStatus(state=state),
+    )
+
+
+@pytest.mark.parametrize(
+    ("tail", "expected"),
+    [(4, {"3": 4, "5": 4}), (40, {"3": 30, "2": 10, "5": 30}), (100, {"3": 30, "2": 30, "4": 30, "5": 30})],
+)
+async def test_replica_tail_spans_crashes_but_not_releases(tail: int, expected: dict[str, int]) -> None:
+    async def read_log(task: Task, options: LogRequest) -> AsyncGenerator[LogChunk, None]:
+        yield LogChunk(id=options.id, lines=[(BASE_TIME, 1, task.id.encode())] * min(options.tail, 30))
+
+    tasks = [
+        _task(1, TaskState.SHUTDOWN),
+        _task(2, TaskState.FAILED, version=2),
+        _task(3, TaskState.RUNNING, version=2),
+        _task(5, TaskState.RUNNING, slot=2),
+    ]
+    if "4" in expected:
+        tasks.append(_task(4, TaskState.SHUTDOWN, slot=2))  # stopped and started again
+    async with open_store(InMemoryConsensusLog()) as store:
+        context = cast("Context", SimpleNamespace(store=store, dispatcher=SimpleNamespace(logs=read_log)))
+        merged = MergedTaskLogs(context, LogRequest(id="1", task_id="", tail=tail), None)
+        assert Counter([line.data.decode() async for line in merged.lines(tasks, tails_replicas=True)]) == expected
