@@ -18,6 +18,7 @@ from tests.released.freeze import FROZEN, PROJECT
 
 _TESTS = ("tests/integration/guides/test_manual*.py", "tests/projects/test_manual*.py", "tests/servers/test_manual*.py")
 _PAGE_DIRECTORIES = {"README.md": ".", "tutorial.md": "docs"}
+_BRIEF_WAIT = "web    0/1 running: waiting for db to be healthy\n…\n"  # since 0.9.0, only a terminal shows it
 
 
 def _write_clone(clone: Path) -> None:
@@ -29,7 +30,8 @@ def _write_clone(clone: Path) -> None:
 
     shutil.copytree(FROZEN / "gallery", clone / PROJECT, dirs_exist_ok=True)
     for page in (FROZEN / "guides").iterdir():
-        shutil.copy(page, clone / _PAGE_DIRECTORIES.get(page.name, "docs/guides"))
+        target = clone / _PAGE_DIRECTORIES.get(page.name, "docs/guides") / page.name
+        target.write_text(page.read_text().replace(_BRIEF_WAIT, ""))
 
 
 def replay_guides(arguments: Sequence[str]) -> int:

@@ -7,7 +7,7 @@ import math
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -297,7 +297,7 @@ def _wait_until_started(client: DaemonClient, deployed: _Deployed, options: UpOp
         monitor.wait_until_started(deployed.lines)
 
     if not options.as_json:
-        _print_addresses(deployed, include_empty=True)
+        _print_addresses(deployed, started=monitor.reported_keys)
     report_release(client, deployed.project.name, monitor.service_names)
 
 
@@ -363,7 +363,7 @@ def _create_stack_logs(client: DaemonClient, deployed: _Deployed) -> StackLogs:
     return StackLogs(client, deployed.project.name, deployed.started_at, deployed.attachment)
 
 
-def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> None:
+def _print_addresses(deployed: _Deployed, *, started: Sequence[str] = ()) -> None:
     project = deployed.project
     host_network_users = [
         key for key, each in project.compose["services"].items() if each.get("network_mode") == "host"
@@ -372,7 +372,7 @@ def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> Non
         deployed.node,
         project.name,
         _selected_services(project),
-        include_empty=include_empty,
+        started=started,
         host_network_users=host_network_users,
     )
     print_preview_summary(deployed.node.client, project)

@@ -31,10 +31,10 @@ def print_service_addresses(
     stack: str,
     names: Collection[str],
     *,
-    include_empty: bool = False,
+    started: Collection[str] = (),
     host_network_users: Collection[str] = (),
 ) -> None:
-    """Print each named service's addresses to stderr. Services without any are skipped, unless `include_empty`."""
+    """Print each named service's addresses to stderr. Services without any are skipped, unless they are in `started`."""
     with node.client.prefetch([with_query(PINS_PATH, {"stack": stack})]):
         services = _wait_for_ports(node.client, stack)
         by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
@@ -47,7 +47,7 @@ def print_service_addresses(
 
     width = max(map(len, by_name), default=0)
     for name, addresses in by_name.items():
-        if addresses or include_empty:
+        if addresses or name in started:
             echo(f"{name:<{width}}  {'  '.join(addresses)}".rstrip(), err=True)
 
 

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.api.urls import stack_api_path
 from cli.escape import escape_control_chars
 from cli.service.health import Service, read_failed_task, read_update_reason
-from cli.stack.watch.monitor import DeployFailed, ServiceFailure
+from cli.stack.watch.monitor import DeployFailed, ServiceOutcome
 from cli.stack.watch.progress import read_progress
+from cli.stack.watch.rollback_advice import fetch_history, has_good_revision
 from cli.stack.watch.task_logs import read_log_tail
+from common.compose.service_names import cluster_service_name
 from common.reasons import VOLUME_WAITS, Reason
 
 if TYPE_CHECKING:
@@ -25,18 +26,56 @@ MAX_DETAILED_SERVICES = 3
 def format_failure_report(client: DaemonClient, failed: DeployFailed) -> str:
     """Return the report. Details that cannot be fetched are omitted, so that they never hide the cause."""
     lines = [failed.heading] if failed.heading else []
+    has_reported_others = False
     for number, failure in enumerate(failed.failures):
         lines.append(failure.cause)
         if failure.service is None or _is_superseded(failure):
             continue
         if number < MAX_DETAILED_SERVICES and not failure.health.dependency_failed:
             lines += _format_log_lines(client, failure.service)
-        lines.append(f"  Serving now: {_describe_serving(failure)}")
+        if not _is_job(failure, failed):
+            lines.append(f"  Serving now: {_describe_serving(failure)}")
+        elif not has_reported_others:
+            has_reported_others = True
+            lines += _format_other_services(failed)
     lines += _format_next_steps(client, failed)
     return "\n".join(map(escape_control_chars, lines))
 
 
-def _describe_serving(failure: ServiceFailure) -> str:
+def _is_job(outcome: ServiceOutcome, failed: DeployFailed) -> bool:
+    """Return whether the service is meant to exit, so that it serves nothing even when all is well."""
+    if outcome.service is None:
+        return False
+    spec = outcome.service["Spec"]
+    if {"ReplicatedJob", "GlobalJob"} & (spec.get("Mode") or {}).keys():
+        return True
+    return any(spec["Name"] in _list_awaited_jobs(each, failed.stack) for each in (*failed.failures, *failed.others))
+
+
+def _list_awaited_jobs(outcome: ServiceOutcome, stack: str) -> list[str]:
+    dependencies = (outcome.service or {}).get("Spec", {}).get("DependsOn") or ()
+    return [
+        cluster_service_name(stack, each["Service"]) for each in dependencies if each.get("Condition") == "completed"
+    ]
+
+
+def _format_other_services(failed: DeployFailed) -> list[str]:
+    """After a job has failed, report on the services that wait for a job or have an address."""
+    lines = []
+    for other in failed.others:
+        service = other.service or {}
+        has_address = service.get("URLs") or (service.get("Endpoint") or {}).get("Ports")
+        if _is_job(other, failed) or not (has_address or _list_awaited_jobs(other, failed.stack)):
+            continue
+        health = other.health
+        if other.key not in failed.updated and (serving := health.ready - health.completed + health.outdated):
+            lines.append(f"  Serving now in {other.key}: {serving}/{health.desired} tasks")
+        else:
+            lines.append(f"  Serving now in {other.key}: {_describe_serving(other)}")
+    return lines
+
+
+def _describe_serving(failure: ServiceOutcome) -> str:
     health = failure.health
     current = health.ready - health.completed
     if not current and not health.outdated:
@@ -52,12 +91,12 @@ def _describe_serving(failure: ServiceFailure) -> str:
     return f"the new version ({current}/{health.desired} tasks)"
 
 
-def _is_superseded(failure: ServiceFailure) -> bool:
+def _is_superseded(failure: ServiceOutcome) -> bool:
     progress = read_progress(failure.service or {})
     return progress is not None and progress.state == "superseded"
 
 
-def _was_rolled_back(failure: ServiceFailure) -> bool:
+def _was_rolled_back(failure: ServiceOutcome) -> bool:
     if progress := read_progress(failure.service or {}):
         return progress.state == "rolled back"
     update = (failure.service or {}).get("UpdateStatus") or {}
@@ -84,7 +123,7 @@ def _find_failed_task(client: DaemonClient, service: Service) -> str:
     return str(max(failed, key=lambda task: task["CreatedAt"])["ID"]) if failed else ""
 
 
-def _suggest_placement_change(failure: ServiceFailure) -> str:
+def _suggest_placement_change(failure: ServiceOutcome) -> str:
     if "unsupported platform" in failure.reason:
         return "use an image for another node's platform, or add a node of the image's platform"
     return "lower the service's reservations, relax its constraints or add a node"
@@ -98,7 +137,7 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
     if _is_superseded(first):
         yield f"Next: see what replaced this deploy with `shoal stack history {failed.stack}`."
         return
-    stack = _fetch_history(client, failed.stack)
+    stack = fetch_history(client, failed.stack)
     is_commit = stack is not None and _is_followed_commit(stack)
     retry = f"run `shoal stack sync --force {failed.stack}`" if is_commit else "run `shoal up` again"
     logs = f"For all logs, run `{_logs_command(failed.stack, first)}`."
@@ -119,29 +158,17 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
         yield f"Next: fix the cause, then {retry}. {logs}"
 
     is_restored = all(map(_was_rolled_back, deployed)) and not failed.updated
-    if not is_restored and stack is not None and _has_good_revision(stack):
+    if not is_restored and has_good_revision(stack):
         yield f"To return the whole stack to its last good revision, run `shoal rollback {failed.stack}`."
 
 
-def _logs_command(stack: str, failure: ServiceFailure) -> str:
+def _logs_command(stack: str, failure: ServiceOutcome) -> str:
     name = (failure.service or {})["Spec"]["Name"]
     if name == f"{stack}_{failure.key}":
         return f"shoal service logs {name}"
     return f"shoal compose -p {stack} logs {failure.key}"  # the derived name would mean nothing to the user
 
 
-def _fetch_history(client: DaemonClient, stack: str) -> StackDetailJson | None:
-    with suppress(CliError):
-        deployed: StackDetailJson = client.get(stack_api_path(stack), projects=0)
-        return deployed
-    return None
-
-
 def _is_followed_commit(stack: StackDetailJson) -> bool:
     current = [entry for entry in stack["History"] if entry["Number"] == stack["Revision"]]
     return "Follow" in stack and any(entry["Build"] for entry in current)
-
-
-def _has_good_revision(stack: StackDetailJson) -> bool:
-    """Return whether the newest revision is not the only one that may have worked. Earlier releases recorded no status."""
-    return any(revision.get("Status", "") in ("succeeded", "") for revision in stack.get("Revisions", [])[:-1])

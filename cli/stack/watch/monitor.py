@@ -22,6 +22,7 @@ from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
 from cli.stack.watch.changes import StackWatch
 from cli.stack.watch.progress import RevisionConvergence, read_progress
+from cli.stack.watch.progress_log import ProgressLog
 from cli.stack.watch.task_logs import SlowStartLogs
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
@@ -33,13 +34,13 @@ if TYPE_CHECKING:
 MIN_HEALTH_REFRESH_INTERVAL = 0.05  # seconds
 MAX_HEALTH_REFRESH_INTERVAL = 1.0  # seconds; health also changes as time passes, which the watch stream reports late
 SHORT_MONITOR_PERIOD = 0.5  # seconds to monitor new tasks before their logs are shown, to catch immediate failures
-STATUS_REPORT_INTERVAL = 10.0  # seconds between reports of how long a service has been pending
+STATUS_REPORT_INTERVAL = 10.0  # seconds between updates of how long a service has been pending
 BLOCKED_START_TIMEOUT = 30.0  # seconds for which `up -d` waits for a service that reports the same obstacle
 _REMOVED = ServiceHealth("failed", "removed during the deployment", desired=0, ready=0, completed=0)
 
 
-class ServiceFailure(NamedTuple):
-    """Describes a service that did not converge. `key` is its name in the compose file. `service` is None if it was removed."""
+class ServiceOutcome(NamedTuple):
+    """Describes a service after a failed deploy. `key` is its name in the compose file. `service` is None if it was removed."""
 
     key: str
     service: Service | None
@@ -57,14 +58,23 @@ class ServiceFailure(NamedTuple):
 class DeployFailed(CliError):
     """Reports that a deployment did not converge. cli/stack/watch/failure_report.py explains it in full.
 
-    `heading` is set if the client stopped waiting, and the deployment continues. `updated` lists the other services that it changed.
+    `heading` is set if the client stopped waiting, and the deployment continues. `others` holds the state of its other services,
+    of which `updated` lists those that it changed.
     """
 
-    def __init__(self, stack: str, failures: list[ServiceFailure], updated: list[str], heading: str = "") -> None:
+    def __init__(
+        self,
+        stack: str,
+        failures: list[ServiceOutcome],
+        others: list[ServiceOutcome],
+        updated: list[str],
+        heading: str = "",
+    ) -> None:
         causes = [failure.cause for failure in failures]
         super().__init__("\n".join([heading, *causes] if heading else causes))
         self.stack = stack
         self.failures = failures
+        self.others = others
         self.updated = updated
         self.heading = heading
 
@@ -88,6 +98,8 @@ class DeploymentMonitor:
         self._expected_services = {self._keys[name] for name, step in steps.items() if step["Action"] != "remove"}
         self._updated_services = [self._keys[name] for name, step in steps.items() if step["Action"] == "update"]
         self._replaced_services = {self._keys[name] for name, step in steps.items() if step.get("Order")}
+        changed = {self._keys[name] for name, step in steps.items() if _has_new_tasks(step)}
+        self._progress_log = ProgressLog(client.clock, changed & self._expected_services)
         self._convergence = {
             self._keys[name]: _follow_step(client.clock, step, max_monitor_period) for name, step in steps.items()
         }
@@ -96,6 +108,11 @@ class DeploymentMonitor:
     def service_names(self) -> list[str]:
         """The full names of the plan's services."""
         return [*self._keys]
+
+    @property
+    def reported_keys(self) -> list[str]:
+        """The short names of the services whose outcome a log should show."""
+        return [key for key in self._services if self._progress_log.expects_outcome(key)]
 
     @property
     def services(self) -> list[Service]:
@@ -165,7 +182,8 @@ class DeploymentMonitor:
                 for name, health in states.items()
                 if not health.started or self._has_update_failed(name, health)
             }
-            self._show_pending_starts(lines, pending)
+            for name, health in pending.items():
+                self._show_status(lines, name, health, strict=True)
             self._show_slow_starts(lines)
             failed = [name for name, health in pending.items() if health.failure_reason or health.dependency_failed]
             awaited = [name for name, health in pending.items() if not health.awaits_approval]
@@ -175,7 +193,7 @@ class DeploymentMonitor:
         lines.finish()
 
         if failed:
-            raise self.describe_failure(failed, states)
+            raise self.describe_failure(_with_started_failures(failed, states), states)
         if blocked:
             raise self.describe_failure(blocked, states, f"services could not start for {BLOCKED_START_TIMEOUT:g}s:")
         _warn_about_failures(states)
@@ -201,13 +219,14 @@ class DeploymentMonitor:
     def _show_convergence(self, lines: StatusLines, states: dict[str, ServiceHealth], *, strict: bool) -> None:
         for name, health in states.items():
             is_raised = strict or self._convergence[name].has_update_failed
-            lines.set_status(name, *self._status_line(name, health, strict=is_raised))
+            self._show_status(lines, name, health, strict=is_raised)
 
-    def _show_pending_starts(self, lines: StatusLines, pending: dict[str, ServiceHealth]) -> None:
-        for name, health in pending.items():
-            text, color = self._status_line(name, health, strict=True)
-            transient = self._status_age(name) < STATUS_REPORT_INTERVAL and not health.awaits_approval
-            lines.set_status(name, text, color, transient=transient)
+    def _show_status(self, lines: StatusLines, name: str, health: ServiceHealth, *, strict: bool) -> None:
+        text, color = self._status_line(name, health, strict=strict)
+        is_logged = self._progress_log.admit_status(
+            name, health, is_rolling_back=self._convergence[name].is_rolling_back
+        )
+        lines.set_status(name, text, color, transient=not is_logged)
 
     def _show_slow_starts(self, lines: StatusLines) -> None:
         for name, service in self._services.items():
@@ -233,9 +252,10 @@ class DeploymentMonitor:
         return any(self._convergence[name].is_rolling_back for name in states)
 
     def describe_failure(self, names: list[str], states: dict[str, ServiceHealth], heading: str = "") -> DeployFailed:
-        failures = [ServiceFailure(name, self._services.get(name), states.get(name, _REMOVED)) for name in names]
+        failures = [ServiceOutcome(name, self._services.get(name), states.get(name, _REMOVED)) for name in names]
+        others = [ServiceOutcome(name, self._services[name], states[name]) for name in states if name not in names]
         updated = [name for name in self._updated_services if name not in names]
-        return DeployFailed(self._stack, failures, updated, heading)
+        return DeployFailed(self._stack, failures, others, updated, heading)
 
     def _status_age(self, name: str) -> float:
         """Return the seconds since the service's status last changed."""
@@ -244,22 +264,40 @@ class DeploymentMonitor:
     def _status_line(self, name: str, health: ServiceHealth, *, strict: bool) -> tuple[str, str]:
         """Return a service's status text and color. With `strict`, omit the failure reason, which the raised error contains."""
         if health.failure_reason:
-            return health._replace(reason="").summary if strict else health.failure_reason, "red"
+            return _name_failure(self._services[name]) if strict else health.failure_reason, "red"
+
+        summary = _summarize(self._services[name], health)
         if health.is_healthy:
-            return health.summary, "green"
+            return summary, "green"
         if self._last_status.get(name, ("",))[0] != health.summary:
             self._last_status[name] = health.summary, self._client.clock.monotonic()
-        elapsed = self._status_age(name)
-        return health.summary + (
-            f", for {humanize_duration(elapsed // STATUS_REPORT_INTERVAL * STATUS_REPORT_INTERVAL)}"
-            if elapsed >= STATUS_REPORT_INTERVAL
-            else ""
-        ), "yellow"
+        if elapsed := self._status_age(name) // STATUS_REPORT_INTERVAL * STATUS_REPORT_INTERVAL:
+            summary += f", for {humanize_duration(elapsed).lower()}"
+        return summary, "yellow"
+
+
+def _summarize(service: Service, health: ServiceHealth) -> str:
+    """Omit the task counts of a service that is not meant to be running."""
+    if service.get("Stopped"):
+        return "stopped" if health.is_healthy else health.summary
+    if service["Spec"].get("Schedule"):
+        return f"scheduled: {health.reason}" if health.reason else "scheduled"
+    return health.summary
+
+
+def _name_failure(service: Service) -> str:
+    progress = read_progress(service)
+    return progress.state if progress and progress.state in ("rolled back", "superseded") else "failed"
 
 
 def _never_stays_up(health: ServiceHealth) -> bool:
     """Return whether the service keeps exiting with 0 before it counts as ready, so that waiting cannot help."""
     return health.cause == Reason.KEEPS_COMPLETING and not health.is_healthy
+
+
+def _with_started_failures(failed: list[str], states: dict[str, ServiceHealth]) -> list[str]:
+    """Prepend the services that have failed after they started, as a migration does, because they may be the cause."""
+    return [name for name, health in states.items() if health.failure_reason and name not in failed] + failed
 
 
 def _warn_about_failures(states: dict[str, ServiceHealth]) -> None:
@@ -271,6 +309,9 @@ def _warn_about_failures(states: dict[str, ServiceHealth]) -> None:
 def _follow_step(clock: Clock, step: Step, max_monitor_period: float) -> Convergence:
     """Return the decision for a plan's service. Without a recorded progress, unchanged tasks need not prove that they are stable."""
     changed = step["Action"] != "keep"
-    has_new_tasks = changed or step.get("Restarts")
     follower = RevisionConvergence if "Key" in step else Convergence  # --no-recreate adds steps that were not deployed
-    return follower(clock, changed=changed, max_monitor_period=max_monitor_period, has_new_tasks=bool(has_new_tasks))
+    return follower(clock, changed=changed, max_monitor_period=max_monitor_period, has_new_tasks=_has_new_tasks(step))
+
+
+def _has_new_tasks(step: Step) -> bool:
+    return step["Action"] != "keep" or bool(step.get("Restarts"))

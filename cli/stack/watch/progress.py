@@ -87,7 +87,8 @@ class RevisionConvergence(Convergence):
         if self._has_converged:
             return health
         self.stable_at = self._clock.monotonic() + remaining  # only schedules the next poll
-        return health._replace(state="changing", reason="verifying that tasks are stable")
+        has_running_tasks = health.ready > health.completed
+        return health._replace(state="changing", reason="verifying that tasks are stable" if has_running_tasks else "")
 
     def _assess_failure(self, health: ServiceHealth, progress: DeployProgress) -> ServiceHealth:
         is_rolled_back = progress.state == "rolled back"

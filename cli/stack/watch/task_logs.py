@@ -12,6 +12,8 @@ from cli.names.services import has_tty
 from cli.service.health import Service
 from cli.show.status_area import StatusLines
 from cli.show.units import ellipsize
+from cli.stack.watch.progress_log import LONG_WAIT
+from cli.stack.watch.rollback_advice import fetch_history, has_good_revision, is_rollback
 from cli.terminal.frames import StdioFrameDecoder
 
 LOG_LINES = 10
@@ -32,29 +34,41 @@ def read_log_tail(client: DaemonClient, service: Service, task_id: str, *, times
 
 
 class SlowStartLogs:
-    """Shows what slow tasks are doing, and how to stop waiting for them."""
+    """Shows what slow tasks are doing, and after a long wait, how to end it. Without a terminal, it is silent until then."""
 
     def __init__(self, client: DaemonClient, stack: str) -> None:
         self._client = client
         self._stack = stack
-        self._next_read_at: dict[str, float] = {}  # by task ID
+        self._first_seen_at: dict[str, float] = {}  # by task ID
+        self._next_read_at: dict[str, float] = {}
         self._last_tail: dict[str, list[str]] = {}
+        self._has_considered_rollback = False
 
     def show(self, lines: StatusLines, key: str, service: Service, task_id: str) -> None:
         now = self._client.clock.monotonic()
-        if now < self._next_read_at.setdefault(task_id, now + SLOW_START_LOG_INTERVAL):
+        is_long_wait = now - self._first_seen_at.setdefault(task_id, now) >= LONG_WAIT
+        if is_long_wait:
+            self._suggest_rollback(lines, key)
+        elif not lines.live:
+            return
+
+        if now < self._next_read_at.get(task_id, self._first_seen_at[task_id] + SLOW_START_LOG_INTERVAL):
             return
         self._next_read_at[task_id] = now + SLOW_START_LOG_INTERVAL
-
-        if task_id not in self._last_tail:
-            self._last_tail[task_id] = []
-            lines.print_above(
-                f"Service {key} is still starting, and is left alone in case it is migrating data. "
-                f"To end the wait, run `shoal rollback {self._stack}`."
-            )
         with suppress(CliError, OSError):
             tail = read_log_tail(self._client, service, task_id, timestamps=True)
             for line in tail:
-                if line not in self._last_tail[task_id]:
+                if line not in self._last_tail.get(task_id, ()):
                     lines.print_above(escape_control_chars(f"{key} | {line.partition(' ')[2]}"))
             self._last_tail[task_id] = tail
+
+    def _suggest_rollback(self, lines: StatusLines, key: str) -> None:
+        if self._has_considered_rollback:
+            return
+        self._has_considered_rollback = True
+
+        stack = fetch_history(self._client, self._stack)
+        if stack and has_good_revision(stack) and not is_rollback(stack):
+            lines.print_above(
+                f"Service {key} is still starting. To abandon this deploy, run `shoal rollback {self._stack}`."
+            )

@@ -186,7 +186,8 @@ def test_project_lifecycle_up_plan_update_rollback_down(project: ComposeProject)
     assert [line.partition(" ")[0] for line in history] == ["2", "1"]
     assert "+      LEVEL: '2'" in project.shoal("stack", "diff", "shop", "1", "2")
     assert project.shoal("stack", "diff", "shop", "2") == ""
-    assert "\ndb   1/1 running\n" in "".join(project.start("stack", "rollback", "shop").communicate(timeout=100))
+    _, progress = project.start("stack", "rollback", "shop").communicate(timeout=100)
+    assert "web  2/2 running\n" in progress
     assert {
         project.services.exec(task, "cat", "/run/secrets/key") for task in project.services.running("shop_web")
     } == {"one"}

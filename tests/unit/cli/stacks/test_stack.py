@@ -164,7 +164,7 @@ def test_rollback_is_a_failure_only_for_services_the_deploy_updated(action: str,
 def test_wait_requires_new_tasks_to_stay_up(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The stability period is the same as for `service create`. Long waits report the elapsed time."""
+    """The stability period is the same as for `service create`. Without a terminal, only the outcome is printed."""
     now, exited = [0.0], [False]
     monkeypatch.setattr(time, "monotonic", lambda: now[0])
     monkeypatch.setattr(time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
@@ -180,13 +180,7 @@ def test_wait_requires_new_tasks_to_stay_up(
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
     assert DeploymentMonitor(client, plan).wait_until_converged(StatusLines(["web"], live=False))
     assert now[0] == 26
-    assert capsys.readouterr().err.splitlines() == [
-        "web  0/1 running: pulling image",
-        "web  0/1 running: pulling image, for 10 seconds",
-        "web  0/1 running: pulling image, for 20 seconds",
-        "web  1/1 running: verifying that tasks are stable",
-        "web  1/1 running",
-    ]
+    assert capsys.readouterr().err.splitlines() == ["web  1/1 running"]
     now[0], exited[0] = 21, True
     with pytest.raises(CliError, match=r"^service web: exit 3$"):
         DeploymentMonitor(client, plan).wait_until_converged(StatusLines(["web"], live=False), strict=True)
@@ -277,11 +271,10 @@ def test_up_does_not_wait_for_the_approval_of_a_dependency(capsys: pytest.Captur
         "Unapproved": True,
     }
     client: Any = SimpleNamespace(clock=time, get=lambda *_, **__: [{"Spec": {"Name": "shop_web"}, "Health": health}])
-    watch = DeploymentMonitor(
-        client, {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
-    )
+    plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
+    watch = DeploymentMonitor(client, plan)
     assert watch.wait_until_converged(StatusLines(["web"], live=False), timeout=0.01, strict=True)
-    watch.wait_until_started(StatusLines(["web"], live=False))
+    DeploymentMonitor(client, plan).wait_until_started(StatusLines(["web"], live=False))
     assert "".join(capsys.readouterr()).count("approve db") == 2
 
 
