@@ -26,6 +26,7 @@ class RuntimePolicy(NamedTuple):
     runs_unmodified_files: bool = False  # braces are literal, and Docker's socket stands for Shoal's
     is_deployed_with_project: bool = False  # one request declares all services, and its client waits for them
     keeps_pulled_tags: bool = False  # without a pull policy, a new task does not check whether its tag has moved
+    keeps_direct_changes: bool = False  # deploys and rollbacks keep the scaling and routes that no file declares
     replaces_despite_failure: bool = False  # without an update_config, new tasks replace the old ones for good
     stops_on_interrupt: bool = False  # Ctrl-C in an attached `up`
     follows_restart_policy_at_boot: bool = False
@@ -51,8 +52,10 @@ COMPOSE_POLICY = RuntimePolicy(
     runs_unmodified_files=True,
     is_deployed_with_project=True,
     keeps_pulled_tags=True,
+    keeps_direct_changes=True,
 )
 DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
+    keeps_direct_changes=False,
     replaces_despite_failure=True,
     stops_on_interrupt=True,
     follows_restart_policy_at_boot=True,

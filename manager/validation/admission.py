@@ -22,6 +22,7 @@ from manager.state.services.network_names import SpecOrigin, assign_name_scopes
 from manager.state.services.policy import with_policy
 from manager.state.services.stable_version import (
     needs_new_tasks_to_verify,
+    with_direct_update,
     with_restart_fallback,
     with_stable_version,
 )
@@ -208,6 +209,7 @@ def admit_service_update(
         updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
     updated = _with_released_generation(service, with_stable_version(view, service, updated))
     if planned is None:
+        updated = with_direct_update(service, updated)
         check_task_count(view, service, updated)
     return _wake_to_verify_update(view, service, updated)
 
@@ -252,7 +254,7 @@ def admit_rollback(view: StoreView, service: Service, target: ServiceSpec, ident
 
 
 def admit_released_claims(view: StoreView, service: Service, spec: ServiceSpec, identity: Caller) -> Service:
-    """Apply `spec`, which only lacks ports or routes that another service's rollback takes back. This is not an update."""
+    """Apply `spec`, which only lacks ports or routes that another service's deploy or rollback takes. This is not an update."""
     spec = _readmit_spec(view, spec, service, identity, keeps_limits=True)
     return with_stop_of(service, with_policy(apply_service_spec(service, spec)))
 

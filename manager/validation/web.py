@@ -50,18 +50,18 @@ def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceS
     Claims that `old` already made are not checked, because earlier releases accepted some conflicts.
     """
     check_dashboard_hostname_unclaimed(view, spec)
-    held = _claimed_addresses(old)
+    held = claimed_addresses(old)
     claims_of: dict[str, dict[str, str]] = {}  # by service ID
-    for address, sharing_key in _claimed_addresses(spec).items():
+    for address, sharing_key in claimed_addresses(spec).items():
         if held.get(address) == sharing_key:
             continue
         for other in (*view.find(Service, "web", address), *view.find(Service, "redirect", address)):
             if other.id == service_id:
                 continue
             if other.id not in claims_of:
-                claims_of[other.id] = _claimed_addresses(other.spec)
+                claims_of[other.id] = claimed_addresses(other.spec)
             other_key = claims_of[other.id][address]
-            if sharing_key == _EXCLUSIVE or sharing_key != other_key:
+            if not can_share_address(sharing_key, other_key):
                 owner = redact_if_hidden(view, other, f"service '{other.spec.name}' ({other.id})")
                 advice = (
                     "choose another route, or set a weight on both to share it"
@@ -75,12 +75,16 @@ def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceS
 
 def have_conflicting_routes(first: ServiceSpec, second: ServiceSpec) -> bool:
     """Return whether both services claim an address that they cannot share."""
-    ours = _claimed_addresses(first)
-    theirs = _claimed_addresses(second)
-    return any(ours[each] == _EXCLUSIVE or ours[each] != theirs[each] for each in ours.keys() & theirs.keys())
+    ours = claimed_addresses(first)
+    theirs = claimed_addresses(second)
+    return not all(can_share_address(ours[each], theirs[each]) for each in ours.keys() & theirs.keys())
 
 
-def _claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
+def can_share_address(sharing_key: str, other_key: str) -> bool:
+    return sharing_key == other_key != _EXCLUSIVE
+
+
+def claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
     """Map each claimed address to a sharing key. Services with equal keys can share an address, except for `_EXCLUSIVE`."""
     routes = explicit_web_routes(spec)
     redirects = {name: f"redirect to {route.host}" for route in routes for name in route.redirect_from}

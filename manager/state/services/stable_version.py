@@ -21,6 +21,7 @@ from common.text.listening_ports import MAX_LISTED_PORTS
 from manager.state.progress_lookup import is_marked_stable
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.health import STABLE_UPTIME
+from manager.state.services.kept_settings import carry_direct_update
 from manager.state.services.policy import replaces_despite_failure, service_policy
 from manager.state.services.task_condition import slow_start_deadline
 from manager.state.tasks.canary import IN_PROGRESS_MESSAGE, is_update_paused, with_canary_state
@@ -52,6 +53,16 @@ def with_stable_version(view: StoreView, before: Service, after: Service) -> Ser
     after = replace(after, previous_spec=before.previous_spec if keeps_target else before.spec)
     approved_version = _find_approved_version(view, before) if after.spec.canary else None
     return _with_fallback(view, before, with_canary_state(view, before, after, approved_version))
+
+
+def with_direct_update(before: Service, after: Service) -> Service:
+    """Carry scaling and route changes into the target of an unfinished update's rollback, which would otherwise undo them."""
+    target = after.previous_spec
+    if target is None or not (is_unproven(before) and is_unproven(after)):
+        return after
+    if not runtime_policy(after.spec.labels).keeps_direct_changes:
+        return after
+    return replace(after, previous_spec=carry_direct_update(before.spec, after.spec, target))
 
 
 def with_restart_fallback(view: StoreView, before: Service, restarted: Service) -> Service:
