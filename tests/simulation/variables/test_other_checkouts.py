@@ -318,6 +318,38 @@ def test_commit_can_rename_and_delete_files_but_not_add_an_override(team: Team) 
     assert "  services.web.user\n" in team.laptop.shoal(UP, 1)
 
 
+@pytest.mark.parametrize("prefix", ["compose", "compose.override"])
+@pytest.mark.parametrize("is_clone", [False, True])
+def test_commit_can_remove_settings_from_a_file_that_it_renames(team: Team, prefix: str, is_clone: bool) -> None:
+    old = f"docker-{prefix}.yml"
+    before = compose("user: a, deploy: {replicas: 3}")["compose.yaml"]
+    team.repository.commit({"docker-compose.yml": compose()["compose.yaml"]} | {old: before})
+    team.laptop.shoal(UP)
+    team.repository.git("rm", old)
+    team.repository.commit({f"{prefix}.yml": compose()["compose.yaml"]})
+
+    checkout = team.clone() if is_clone else team.laptop
+    assert "Without" not in checkout.shoal(UP)
+    assert not checkout.container().get("User")
+
+
+def test_commit_cannot_drop_replicas_by_uncovering_an_old_file(team: Team) -> None:
+    team.repository.commit(compose("deploy: {replicas: 3}") | {"docker-compose.yml": compose()["compose.yaml"]})
+    team.laptop.shoal(UP)
+    team.repository.git("rm", "compose.yaml")
+    team.repository.commit({})
+    assert "  services.web.deploy.replicas\n" in team.laptop.shoal(UP, 1)
+
+
+def test_renaming_a_file_does_not_undo_its_uncommitted_edit(team: Team) -> None:
+    team.repository.commit({"docker-compose.yml": compose()["compose.yaml"]})
+    team.laptop.write({"docker-compose.yml": compose("user: a")["compose.yaml"]})
+    team.laptop.shoal(UP)
+    team.repository.git("rm", "--force", "docker-compose.yml")
+    team.repository.commit(compose())
+    assert "  services.web.user\n" in team.clone().shoal(UP, 1)
+
+
 @pytest.mark.parametrize("files", ["compose.yaml", "compose.yaml:other.yaml", f"compose.yaml:live.yaml:{OVERRIDE}"])
 def test_commit_cannot_drop_replicas_by_selecting_other_files(team: Team, files: str) -> None:
     overrides = {

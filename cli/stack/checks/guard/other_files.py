@@ -61,7 +61,23 @@ def find_lost_protections(checkout: Checkout, last: LastDeploy) -> Iterator[Unin
 def _find_unread_sources(checkout: Checkout, last: LastDeploy) -> Iterator[tuple[str, Source]]:
     read = {file.name for file in (*checkout.compose_files, *checkout.included_files)}
     for owner, sources in last.find_compose_sources():
-        yield from ((owner, source) for source in sources if source.file not in read)
+        for source in sources:
+            if source.file not in read and not _is_renamed_by_commit(checkout, source):
+                yield owner, source
+
+
+def _is_renamed_by_commit(checkout: Checkout, source: Source) -> bool:
+    """Return whether a commit gave the file a default name that Compose prefers, so that its changes are ordinary edits.
+
+    That file is new, or the last deploy would have read it. One with a later name may be an old file that a deletion has uncovered.
+    """
+    if source.chosen_by or checkout.chosen_by or source.edits or not _is_dropped_by_commit(checkout, source):
+        return False
+    for names in (BASE_FILE_NAMES, OVERRIDE_FILE_NAMES):
+        if source.file in names:
+            preferred = names[: names.index(source.file)]
+            return any(file.name in preferred and file.is_tracked for file in checkout.compose_files)
+    return False
 
 
 def find_added_file_changes(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
