@@ -119,11 +119,11 @@ class GenerationPlanner:
         files, comparison = self._compare_with_history(source, files)
         self._record_unfetched(source, listing, comparison.new_directories)
         check_no_conflicts(source, comparison.conflicts)
+        checkout = PathCheckout(source.path, source.location)
         if comparison.removals:
-            checkout = PathCheckout(source.path, source.location)
             check_checkout_is_complete(source, comparison.removals, checkout.find_absent_parts())
         self.notes += describe_comparison(source.path, source.policy, comparison)
-        if comparison.replaced:
+        if comparison.replaced and not self._is_repeated_job(checkout):
             self.warnings.append(describe_replaced_files(source.path, comparison.replaced))
 
         if is_stored and self._keeps_image(source, files, comparison):
@@ -186,6 +186,10 @@ class GenerationPlanner:
         """Return whether a checkout without history follows its own clean deploys. Another's may have had private ignore rules."""
         if self.is_followed:
             return self.deployed.clean_directory == ""
+        return self._is_repeated_job(checkout)
+
+    def _is_repeated_job(self, checkout: PathCheckout) -> bool:
+        """Return whether a shallow clone is in the directory of the last deploy, as a CI job's is. Each one has a new ID."""
         return checkout.is_shallow_clone_at(self.deployed.clean_directory or "")
 
     def _record_unfetched(

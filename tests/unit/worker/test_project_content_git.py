@@ -75,7 +75,7 @@ def test_tracked_files_that_match_an_ignore_rule_follow_the_commit(volume):
         volume.deploy({"index": "new", "cart": "2"})
 
 
-def test_only_replacing_another_checkouts_untracked_file_needs_confirmation(volume):
+def test_only_replacing_another_checkouts_untracked_file_is_reported(volume):
     volume.ignore("config/")
     volume.commit()
     volume.deploy({"main": "1", "config/db": "first", "config/key": "production"})
@@ -89,6 +89,27 @@ def test_only_replacing_another_checkouts_untracked_file_needs_confirmation(volu
     assert volume.warnings.endswith(": ./app/config/db")
     volume.deploy({"main": "3", "config/db": "laptop again", "config/key": "laptop"})
     assert volume.warnings.endswith(": ./app/config/key")
+
+
+@pytest.mark.parametrize(("options", "is_reported"), [(SHALLOW, False), ((), True)])
+def test_a_ci_job_replaces_its_own_env_file_without_a_warning(volume, options, is_reported):
+    volume.ignore(".env")
+    volume.commit()
+    origin = volume.checkout
+    volume.clone(*options)
+    volume.deploy({"main": "1", ".env": "BUILD=1"})
+    record_source(volume)
+
+    shutil.rmtree(volume.checkout.parent)
+    volume.checkout = origin
+    volume.clone(*options)
+    volume.deploy({"main": "1", ".env": "BUILD=2"})
+    assert volume.files()[".env"] == "BUILD=2"
+    assert bool(volume.warnings) == is_reported
+
+    volume.clone(*SHALLOW)
+    volume.deploy({"main": "1", ".env": "BUILD=laptop"})
+    assert volume.warnings.endswith(": ./app/.env")
 
 
 @pytest.mark.parametrize("commits_deletion", [True, False])
