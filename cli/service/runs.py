@@ -30,6 +30,22 @@ def job_runs(service: dict[str, Any]) -> list[JobRun]:
     return (service.get("JobStatus") or {}).get("Runs") or []
 
 
+def with_waiting_state(client: DaemonClient, service: dict[str, Any], run: JobRun) -> JobRun:
+    """Return the run with the state "waiting" if none of its tasks has started. The API calls every active run "running"."""
+    if run["State"] != "running":
+        return run
+    tasks = _fetch_run_tasks(client, service["ID"], run.get("Number", 0))
+    if any(map(_has_started, tasks)):
+        return run
+    reasons = (health.reason for _, health in fetch_service_health(client, id=[service["ID"]]) if not health.is_healthy)
+    return run | {"State": "waiting", "Err": next(reasons, "")}
+
+
+def _has_started(task: dict[str, Any]) -> bool:
+    """A task that was replaced while it waited has the state "shutdown"."""
+    return task["Status"]["State"] not in (*_STATES_WITHOUT_LOGS, "shutdown")
+
+
 def follow_job_run(client: DaemonClient, service_id: str, number: int) -> int:
     """Print a run's logs until it finishes, and return its exit code. Raises CliError if there is no exit code."""
     printed: set[str] = set()

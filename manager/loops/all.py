@@ -38,6 +38,7 @@ from manager.loops.tasks.sidecar_groups import SidecarGroupLoop
 from manager.loops.tasks.slot_hostnames import SlotHostnameLoop
 from manager.loops.tasks.socket_groups import SocketGroupLoop
 from manager.loops.traefik_middlewares import TraefikMiddlewareLoop
+from manager.loops.updates.job_releases import JobReleaseLoop
 from manager.loops.updates.rollback import KeepValues
 from manager.loops.updates.update_gaps import UpdateGapLoop
 from manager.loops.updates.updater import RollingUpdateLoop
@@ -81,6 +82,7 @@ def create_control_loops(
         JobLoop(ids),
         RollingUpdateLoop(ids, keep_values),
         ServiceDependencyLoop(),
+        JobReleaseLoop(),
         TaskRestartLoop(ids, leader_age),
         UpdateGapLoop(),
         NetworkAllocationLoop(),

@@ -12,7 +12,7 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
-from cli.service.runs import job_runs
+from cli.service.runs import job_runs, with_waiting_state
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import format_timestamp_age
@@ -30,7 +30,8 @@ DEFAULT_COLUMNS = ["Run", "Due", "Started", "Took", "State", "ExitCode", "Error"
 @click.pass_obj
 def history(session: CliSession, form: str, name: str) -> None:
     service = fetch_service(session.client, name)
-    print_list(list(reversed(job_runs(service))), COLUMNS, DEFAULT_COLUMNS, form=form, minor=("Due",), raw=_raw_run)
+    runs = [with_waiting_state(session.client, service, run) for run in reversed(job_runs(service))]
+    print_list(runs, COLUMNS, DEFAULT_COLUMNS, form=form, minor=("Due",), raw=_raw_run)
 
 
 def _format_run_duration(run: dict[str, Any]) -> str:

@@ -129,11 +129,16 @@ def _suggest_placement_change(failure: ServiceOutcome) -> str:
     return "lower the service's reservations, relax its constraints or add a node"
 
 
+def _has_followed_another_failure(failure: ServiceOutcome) -> bool:
+    """A scheduled job is never rolled back for a failure of its own."""
+    return _was_rolled_back(failure) and bool((failure.service or {})["Spec"].get("Schedule"))
+
+
 def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[str]:
     deployed = [failure for failure in failed.failures if failure.service is not None]
     if not deployed:
         return
-    first = deployed[0]
+    first = min(deployed, key=_has_followed_another_failure)
     if _is_superseded(first):
         yield f"Next: see what replaced this deploy with `shoal stack history {failed.stack}`."
         return

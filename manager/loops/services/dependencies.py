@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -20,7 +21,7 @@ from common.model.service import Dependency
 from common.specs.project_mounts import project_volume_images
 from manager.loops.base import Requeue
 from manager.loops.services.failed_owners import describe_owner_failure, find_owner_deadline
-from manager.loops.updates.rollback import UpdateFailure, roll_back_service
+from manager.loops.updates.rollback import JOB_KEPT_VERSION, UpdateFailure, roll_back_service
 from manager.state.services.dependencies import (
     first_unmet_dependency,
     has_failed_condition,
@@ -29,8 +30,11 @@ from manager.state.services.dependencies import (
     resolve_dependency,
     was_removed_directly,
 )
+from manager.state.services.health import assess_health
+from manager.state.services.job_releases import has_passed_dependencies
 from manager.state.services.policy import service_policy
 from manager.state.services.rerun_facts import is_rerun_prevented
+from manager.state.tasks.runs import active_job_runs
 from manager.state.tasks.sidecars import list_other_members, list_sharers
 from manager.state.tasks.slots import (
     NOT_UNBLOCKED,
@@ -153,7 +157,8 @@ def _roll_back_with_dependency(view: StoreView, service: Service) -> list[Change
         return []
     for dependency in service.spec.depends_on:
         if dependency.required and (outcome := _describe_dependency_failure(view, service, dependency)):
-            message = f"update rolled back because its dependency {dependency.service} {outcome}"
+            result = JOB_KEPT_VERSION if service.spec.schedule else "update rolled back"
+            message = f"{result} because its dependency {dependency.service} {outcome}"
             with suppress(ShoalError):  # the update then continues, and reports its own result
                 return roll_back_service(view, service, UpdateFailure(message)).changes
     return []
@@ -164,17 +169,39 @@ def _describe_dependency_failure(view: StoreView, service: Service, dependency: 
     if was_removed_directly(view, service, dependency):
         return "was removed: `shoal up` creates it again"
     target = resolve_dependency(view, service, dependency)
-    if target is None or service.update_status is None or service.fallback is None:
+    if target is None or service.fallback is None:
         return ""
-    status = target.update_status
-    waiting_since = service.update_status.started_at or EPOCH
-    if status and status.state.startswith("rollback") and (status.started_at or EPOCH) >= waiting_since:
+    if service.spec.schedule:
+        return _describe_job_dependency_failure(view, service, target, dependency.condition)
+    if service.update_status is None:
+        return ""
+    if _was_rolled_back_since(target, service.update_status.started_at):
         return "was rolled back"
 
     # Retries of the dependency are awaited only while the stable version can serve.
     is_displaced = dependency.condition == "completed" and _displaces_stable_version(view, target, service)
     has_failed = has_failed_condition if service.fallback.renamed or is_displaced else has_failed_for_good
     return "failed" if has_failed(view, target, dependency.condition) else ""
+
+
+def _describe_job_dependency_failure(view: StoreView, job: Service, target: Service, condition: str) -> str:
+    """A scheduled job awaits the retries of a dependency only until a run is due, because its next runs would be skipped."""
+    if job.fallback is None or target.spec.schedule or has_passed_dependencies(view, job):
+        return ""
+    if _was_rolled_back_since(target, job.fallback.since):
+        return "was rolled back"
+    if active_job_runs(job):
+        has_failed = has_failed_condition(view, target, condition) or assess_health(view, target).dependency_failed
+    else:
+        has_failed = has_failed_for_good(view, target, condition)
+    return "failed" if has_failed else ""
+
+
+def _was_rolled_back_since(service: Service, since: datetime | None) -> bool:
+    status = service.update_status
+    if status is None or not status.state.startswith("rollback"):
+        return False
+    return (status.started_at or EPOCH) >= (since or EPOCH)
 
 
 def _displaces_stable_version(view: StoreView, migration: Service, service: Service) -> bool:

@@ -45,7 +45,7 @@ from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.task_condition import slow_start_deadline
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.canary import is_update_paused
-from manager.state.tasks.runs import active_job_runs
+from manager.state.tasks.runs import active_job_runs, is_about_to_switch_version
 from manager.state.tasks.sidecars import with_template
 from manager.state.tasks.silent_tasks import is_unreachable
 from manager.state.tasks.slots import (
@@ -452,6 +452,9 @@ def _start_when_due(
 ) -> Iterator[Change | Requeue]:
     """Start a held task once its predecessors have stopped and the delay since its creation has expired."""
     if awaits_dependencies(service) and task.spec_version == service.spec_version:
+        return
+    if is_about_to_switch_version(view, service, task):
+        yield Requeue(f"slot:{slot_key(task)}", view.now + BOOT_POLL_INTERVAL)
         return
     predecessors = [other for other in tasks if not should_task_run(other) and other.created_at <= task.created_at]
     if not all(is_task_stopped(view, other) or is_presumed_lost(view, service, other) for other in predecessors):

@@ -27,6 +27,7 @@ from manager.scheduling.nested_volumes import has_started_with_volume, with_nest
 from manager.state.grants import create_deploy_caller
 from manager.state.overlay_view import UncommittedChangesView
 from manager.state.progress_lookup import find_service_stack, is_marked_stable, progress_in_revision
+from manager.state.services.job_releases import list_services_with_same_image, was_replaced_by_last_deploy
 from manager.state.services.kinds import runs_to_completion
 from manager.state.services.policy import is_exposed, serves_requests
 from manager.state.services.rerun_facts import is_rerun_prevented
@@ -47,6 +48,7 @@ from manager.validation.admission import admit_released_claims, admit_rollback
 from manager.validation.sidecars import can_own_namespaces
 
 KeepValues = Callable[[StoreView, Service, ServiceSpec], ServiceSpec]
+JOB_KEPT_VERSION = "the job keeps its previous version"
 _SHARES_NAMESPACE = "update rolled back because it shares a namespace with"
 _SHARES_FILES = "update rolled back because it shares project files with"
 _VALUES_NOT_APPLIED = (
@@ -80,6 +82,7 @@ def roll_back_service(
     The project files that the update changed are restored too, and so are the services that were updated with the same files.
     If one of those cannot return, the files are restored only for a service that serves requests. The members of its old and
     new sidecar groups return too, if the same deploy has updated them, and give back the ports and routes that they took over.
+    So do the scheduled jobs that were released with the image of any of these (manager/state/services/job_releases.py).
     `keep_values` carries rotated values into the target. They may be why an unfinished update failed, so its stable version remains
     the fallback until the rollback completes. After a `failure`, a target that still has a working task is restored exactly.
     """
@@ -88,6 +91,8 @@ def roll_back_service(
 
 def describe_shared_rollback(other: Service) -> str:
     """Return why a rollback changes one of `ServiceRollback.others`."""
+    if other.spec.schedule:
+        return f"scheduled job {other.spec.name} is rolled back too, because it was released with the same image"
     message = other.update_status.message if other.update_status else ""
     if message.startswith(_SHARES_FILES):
         return f"service {other.spec.name} is rolled back too, because it shares project files"
@@ -112,16 +117,23 @@ class _RollbackPlanner:
         self._restored: dict[str, Service] = {}
         self._released: dict[str, Service] = {}  # the members of the group that give up ports or routes
         self._rotated: set[str] = set()  # the IDs of those that keep newer values
+        self._job_causes: dict[str, str] = {}  # why each scheduled job returns, by ID; a job has no update status
 
     def plan(self) -> ServiceRollback:
         cause = self._failure or UpdateFailure("manually requested rollback")
         stack = find_service_stack(self._view, self._service)
         group = self._find_group(stack)
-        if stack and (group or self._had_owners()):
+        if self._failure and self._service.spec.schedule:
+            self._restore_job(self._service, cause, keeps_values=False)
+        elif stack and (group or self._had_owners()):
             self._restore_group(stack, group, cause)
         else:
             self._add(self._plan_restoration(self._service, cause))
-        updated = self._record_progress(self._restore_files(stack)) if stack else None
+        updated = None
+        if stack:
+            updated = self._restore_files(stack)
+            self._restore_following_jobs(stack)
+            updated = self._record_progress(self._restore_job_files(updated))
         changed = self._released | self._restored
         service = changed.pop(self._service.id)
         return ServiceRollback(service, [*changed.values()], None if updated == stack else updated)
@@ -166,6 +178,55 @@ class _RollbackPlanner:
         status = UpdateStatus(state="rollback_started", started_at=self._view.now)
         status = status.with_message(cause.message, cause.reason, cause.task_id)
         return _Restoration(replace(restored, update_status=None if has_job_mode(service) else status), keeps_values)
+
+    def _restore_following_jobs(self, stack: Stack) -> None:
+        """Restore the scheduled jobs that were released with the image of a restored service."""
+        for id in [*self._restored]:
+            service = self._view.get(Service, id)
+            if service is None or has_job_mode(service):
+                continue
+            key = compose_service_key(service.spec.name, service.spec.labels)
+            cause = UpdateFailure(f"{JOB_KEPT_VERSION} because {key}, which has the same image, was rolled back")
+            for job in list_services_with_same_image(self._view, service):
+                if job.id not in self._restored and self._follows_release_of(stack, job, service):
+                    with suppress(ShoalError):  # the service returns even if the job cannot
+                        self._restore_job(job, cause, keeps_values=id in self._rotated)
+
+    def _follows_release_of(self, stack: Stack, job: Service, service: Service) -> bool:
+        if not job.spec.schedule:
+            return False
+        if job.fallback and is_unproven(service):
+            return True
+        # A service that has finished its update still returns with a failed one, if they share files or a namespace.
+        is_same_deploy = _was_updated_by_last_deploy(stack, service) and was_replaced_by_last_deploy(stack, job)
+        return self._failure is not None and is_same_deploy
+
+    def _restore_job(self, job: Service, cause: UpdateFailure, *, keeps_values: bool) -> None:
+        """Restore a scheduled job. It cannot try rotated values, so it keeps them if the service that it follows does."""
+        target = job.previous_spec
+        if target is None or not target.schedule:
+            raise InvalidArgument(f"job {job.spec.name} has no previous version with a schedule", ("service", job.id))
+        spec = self._with_rotated_values(job, target) if keeps_values else target
+
+        identity = self._identity_for(job)
+        restored = with_restored_version(job, admit_rollback(self._view, job, target, identity), can_be_undone=False)
+        restored = self._nest_volumes(self._view, job, restored, identity)
+        has_new_values = False
+        if spec != target:
+            with suppress(ShoalError):  # the stable version returns even if the newer values are not admitted
+                restored = admit_rollback(self._view, restored, with_nested_volumes(self._view, spec), identity)
+                has_new_values = True
+        self._add(_Restoration(with_stop_of(job, restored), has_new_values))
+        self._job_causes[job.id] = cause.message
+
+    def _restore_job_files(self, stack: Stack) -> Stack:
+        """Restore the jobs' project files, unless a server was deployed with the newer ones: a job rolls back no other service."""
+        files = dict(stack.files)
+        for job in filter(None, (self._view.get(Service, id) for id in self._job_causes)):
+            for volume, image in _find_restored_images(self._view, stack, job, self._restored[job.id]):
+                if not self._find_affected_services(stack, volume, image):
+                    files[volume] = FilesGeneration(image=image, is_rollback=True)
+        return replace(stack, files=files)
 
     def _nest_volumes(self, view: StoreView, service: Service, restored: Service, identity: Caller) -> Service:
         """Mount the volumes that have left that of `.` since the restored version.
@@ -265,7 +326,8 @@ class _RollbackPlanner:
 
     def _restore_files(self, stack: Stack) -> Stack:
         files = dict(stack.files)
-        pending = [service for id in self._restored if (service := self._view.get(Service, id))]
+        ids = (id for id in self._restored if id not in self._job_causes)
+        pending = [service for id in ids if (service := self._view.get(Service, id))]
         while pending:
             service = pending.pop()
             for volume, image in _find_restored_images(self._view, stack, service, self._restored[service.id]):
@@ -334,7 +396,10 @@ class _RollbackPlanner:
         progress = dict(revision.progress)
         for key, each in revision.progress.items():
             restored = self._restored.get(each.service_id)
-            if restored and each.state == STABLE and self._leaves_version(restored, each.spec_version):
+            cause = self._job_causes.get(each.service_id)
+            if restored and cause and self._leaves_version(restored, each.spec_version):
+                progress[key] = replace(each, state=ROLLED_BACK, error=cause)
+            elif restored and each.state == STABLE and self._leaves_version(restored, each.spec_version):
                 progress[key] = with_rollback(restored, each)
             elif restored and each.state == ROLLED_BACK and self._undoes_rollback_of(restored, each.spec_version):
                 progress[key] = replace(each, state=DEPLOYING, error="", failed_task="")

@@ -523,7 +523,7 @@ def _without_migration_fallback(planned: StoreView, change: Change) -> Change:
     service = change.object
     if not isinstance(change, PutObject) or not isinstance(service, Service):
         return change
-    if service.fallback and is_awaited_to_complete(planned, service):
+    if service.fallback and not service.spec.schedule and is_awaited_to_complete(planned, service):
         return PutObject(without_fallback(service))
     return change
 

@@ -22,6 +22,7 @@ from manager.state.progress_lookup import (
     is_skipped_migration,
     is_stopped_after_completion,
 )
+from manager.state.services.job_releases import has_passed_dependencies
 from manager.state.services.policy import replaces_despite_failure, service_policy
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.tasks.runs import awaits_first_run, has_completed_during_current_run
@@ -146,6 +147,8 @@ def _is_required(view: StoreView, service: Service, dependency: Dependency, targ
         return True
     if target is None and _has_left_stack(view, service, dependency):
         return False
+    if service.spec.schedule:  # a scheduled dependency is no migration, but an earlier step of each run
+        return bool(target and target.spec.schedule) or not has_passed_dependencies(view, service)
     return not is_marked_stable(view, service)
 
 

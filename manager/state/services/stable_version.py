@@ -21,6 +21,7 @@ from common.text.listening_ports import MAX_LISTED_PORTS
 from manager.state.progress_lookup import is_marked_stable
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.health import STABLE_UPTIME
+from manager.state.services.job_releases import has_passed_dependencies
 from manager.state.services.kept_settings import carry_direct_update
 from manager.state.services.policy import replaces_despite_failure, service_policy
 from manager.state.services.task_condition import slow_start_deadline
@@ -163,8 +164,10 @@ def _runs_current_version(view: StoreView, service: Service) -> bool:
 
 def _with_fallback(view: StoreView, before: Service, after: Service) -> Service:
     """Return the updated service `after` with the version that it falls back to, if there is one that works."""
-    if not service_policy(after).tracks_stable_version or has_job_mode(after) or replaces_despite_failure(after.spec):
+    if not service_policy(after).tracks_stable_version or replaces_despite_failure(after.spec):
         return replace(after, fallback=None)
+    if has_job_mode(after) and not (before.spec.schedule and after.spec.schedule):
+        return replace(after, fallback=None)  # restoring it would run it again
 
     if before.fallback and before.fallback.spec_version == after.spec_version.index:
         return replace(after, fallback=None)
@@ -174,7 +177,7 @@ def _with_fallback(view: StoreView, before: Service, after: Service) -> Service:
         after = replace(after, fallback=describe_working_version(view, before))
     if after.fallback and after.spec_version != before.spec_version:
         after = replace(after, fallback=replace(after.fallback, since=view.now))
-    return _with_update_status(view, before, after) if after.fallback else after
+    return _with_update_status(view, before, after) if after.fallback and not has_job_mode(after) else after
 
 
 def with_inherited_fallback(view: StoreView, created: Service, spec: ServiceSpec, fallback: UpdateFallback) -> Service:
@@ -223,9 +226,11 @@ def describe_working_version(view: StoreView, service: Service) -> UpdateFallbac
 
     A version that is replaced before a revision could mark it as stable is judged by its tasks so far.
     """
+    version = service.spec_version.index
+    if service.spec.schedule:
+        return UpdateFallback(spec_version=version) if has_passed_dependencies(view, service) else None
     if is_awaited_to_complete(view, service):
         return None  # restoring a migration would run it again
-    version = service.spec_version.index
     state = service.update_status.state if service.update_status else ""
     is_asleep = service.spec.autoscale is not None and not desired_replicas(service.spec.mode)
     if state in ("rollback_started", "rollback_paused") or (is_asleep and not is_update_paused(service)):

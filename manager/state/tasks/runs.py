@@ -143,6 +143,14 @@ def is_run_blocked(tasks: list[Task]) -> bool:
     return not tasks or (any(waiting) and not any(map(has_task_started, live)))
 
 
+def is_about_to_switch_version(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether a held task must not start, because its blocked run gets the job's current version instead."""
+    if task.job_iteration is None or task.spec_version == service.spec_version or not has_run_history(service):
+        return False
+    runs = (run for run in active_job_runs(service) if run.iteration == task.job_iteration.index)
+    return any(is_run_blocked(tasks_of_run(view, service, run)) for run in runs)
+
+
 def is_job_slot_done(service: Service, tasks: list[Task]) -> bool:
     """Return whether the slot with these tasks has completed or failed permanently."""
     if _any_completed(tasks):

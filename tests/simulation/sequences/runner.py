@@ -27,6 +27,7 @@ from tests.simulation.sequences.project import STACKS
 from tests.simulation.sequences.reference_steps import ReferenceSteps
 from tests.simulation.sequences.removal_steps import RemovalSteps
 from tests.simulation.sequences.rotation_steps import RotationSteps
+from tests.simulation.sequences.schedule_steps import ScheduleSteps
 from tests.simulation.sequences.sidecar_steps import SIDECAR_STACK, SidecarSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
 from tests.simulation.sequences.upload_steps import UploadSteps
@@ -46,6 +47,7 @@ STEP_GROUPS = (
     ReferenceSteps,
     RemovalSteps,
     RotationSteps,
+    ScheduleSteps,
     UploadSteps,
     WatchSteps,
 )
