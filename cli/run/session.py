@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import FrameType, TracebackType
 
 from cli.api.client import DaemonClient
@@ -26,6 +26,8 @@ _FORWARDED_SIGNALS = (
     "CONT",
     "ALRM",
 )
+# SIGHUP means that the user's session was lost, which a one-off command outlives.
+_ONE_OFF_SIGNALS = tuple(name for name in _FORWARDED_SIGNALS if name != "HUP")
 
 
 class ContainerAttachment:
@@ -75,7 +77,7 @@ class ContainerAttachment:
         with (
             self.connect() as connection,
             self._client.stream("POST", object_path("containers", self._id, "claim")) as claim,
-            SignalForwarder(self._send_signal, not self._streams.tty),
+            SignalForwarder(self._send_signal, not self._streams.tty, _ONE_OFF_SIGNALS),
         ):
             if relay_until_exit_or_detach(connection, self._streams, self._resize_once_running) and self._is_running():
                 return EXIT_INTERRUPTED
@@ -146,12 +148,12 @@ class SignalForwarder:
     this process.
     """
 
-    def __init__(self, send: Callable[[str], object], enabled: bool = True) -> None:
+    def __init__(
+        self, send: Callable[[str], object], enabled: bool = True, names: Iterable[str] = _FORWARDED_SIGNALS
+    ) -> None:
         self._send = send
         self._signal_names: dict[int, str] = {
-            getattr(signal, f"SIG{name}"): name
-            for name in _FORWARDED_SIGNALS
-            if enabled and hasattr(signal, f"SIG{name}")
+            getattr(signal, f"SIG{name}"): name for name in names if enabled and hasattr(signal, f"SIG{name}")
         }
 
     def __enter__(self) -> None:

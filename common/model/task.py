@@ -67,6 +67,13 @@ class ClosedPorts(Spec, frozen=True, kw_only=True):
     listening: list[int] = []
 
 
+class LogServerError(Spec, frozen=True, kw_only=True):
+    """Explains why a node cannot forward a task's output. `server` is the address, or the driver's name if it has none."""
+
+    server: str = ""
+    reason: str = ""
+
+
 class NetworkUse(Spec, frozen=True, kw_only=True):
     """Lists the TCP `ports` on which a task listens.
 
@@ -115,6 +122,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     volume_paths: tuple[str, ...] | None = None  # extension: where it mounts volumes; only if it retains data
     restore_error: str = ""  # extension: why it started with files that `watch` synced into its mounts
     reload_error: str = ""  # extension: why it keeps running with outdated secrets or configs
+    log_server_error: LogServerError | None = None  # extension
     recorded_reason: RecordedReason | None = None  # extension
     stop_reason: str = ""  # extension: the `StopReason`, if the writer of this status ended the task
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from functools import cached_property
 from typing import Any
 
@@ -127,7 +127,10 @@ def list_production_subjects(view: StoreView) -> list[Subject]:
 
 def order_findings(findings: Iterable[Finding]) -> list[Finding]:
     """Remove duplicates, and put errors first. The findings of one subject keep their order."""
-    return sorted(dict.fromkeys(findings), key=_rank_finding)
+    unique: dict[Hashable, Finding] = {}
+    for finding in findings:
+        unique.setdefault(finding.identity, finding)
+    return sorted(unique.values(), key=_rank_finding)
 
 
 def _rank_finding(finding: Finding) -> tuple[bool, int, str]:

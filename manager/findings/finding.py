@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from enum import Enum, StrEnum, auto, unique
 from typing import NamedTuple
 
@@ -103,6 +104,7 @@ class Kind(Enum):
     RECEIVER = KindSpec(SubjectType.CLUSTER, "messages", "messages", ACCOUNTS, "receiver")
     CLUSTER_BACKUP = KindSpec(SubjectType.CLUSTER, "backups", "backups", BACKUPS)
     BACKUP_TARGET = KindSpec(SubjectType.CLUSTER, "backups", "backups", BACKUPS, "target")
+    LOG_SERVER = KindSpec(SubjectType.CLUSTER, "logs", "services", SERVICES, "log server")
     DASHBOARD_DOMAIN = KindSpec(SubjectType.CLUSTER, "dashboard", "web", WEB, "dashboard")
 
     MANAGER_COUNT = KindSpec(SubjectType.CLUSTER, "", "quorum", category=Category.ADVICE)
@@ -174,6 +176,11 @@ class Finding(NamedTuple):
         subject = self.subject if self.alert_subject is None else self.alert_subject
         label = self.kind.value.alert_label
         return f"{subject} ({label})" if label else subject
+
+    @property
+    def identity(self) -> Hashable:
+        """What duplicates have in common. Several stacks can report one log server, each with the error that its node got."""
+        return self.labeled_alert_subject if self.kind is Kind.LOG_SERVER else self
 
     def to_doctor_finding(self) -> DoctorFinding:
         topic = self.kind.value.doctor_topic

@@ -11,7 +11,7 @@ from common.model import EPOCH, Node, Service, Task, TaskState, WebCertificate, 
 from common.model.web import RECORD_PRESENT
 from common.protocol.checkup import ERROR, WARNING
 from common.web.idn import display_hostname
-from common.web.service_routes import acme_hostnames, closed_traefik_paths
+from common.web.service_routes import acme_hostnames, closed_traefik_paths, explicit_web_routes, needs_acme_certificate
 from manager.findings.overdue import format_last_success
 from manager.findings.web_details import PORT_CONFLICT_HINT
 from manager.state.lookup import node_name, redact_if_hidden
@@ -138,6 +138,16 @@ def _find_certificate(view: StoreView, host: str) -> WebCertificate | None:
 def list_deferred_hostnames(view: StoreView, route: WebRoute) -> list[str]:
     certificates = find_acme_certificates(view, route)
     return [host for host, certificate in certificates.items() if certificate and certificate.is_deferred]
+
+
+def has_never_served(view: StoreView, service: Service, route: WebRoute) -> bool:
+    """Return whether the route's hostname still lacks its first ACME certificate, and did not just work without one."""
+    earlier = explicit_web_routes(service.previous_spec) if service.previous_spec else ()
+    routes = (*explicit_web_routes(service.spec), *earlier)
+    if not all(needs_acme_certificate(each) for each in routes if each.host == route.host):
+        return False
+    certificate = find_serving_certificate(view, route.host)
+    return certificate is None or not certificate.chain
 
 
 def find_acme_problems(view: StoreView, route: WebRoute) -> Iterator[ServiceProblem]:

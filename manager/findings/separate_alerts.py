@@ -14,4 +14,6 @@ def with_separate_alert(finding: Finding, stack: str) -> Finding:
         alert_subject = SEPARATE_ALERT_PREFIX + stack
     elif finding.kind is Kind.CERTIFICATE_SECRET:
         alert_subject = f"{alert_subject} of {SEPARATE_ALERT_PREFIX}{stack}"
+    elif finding.kind is Kind.LOG_SERVER:
+        alert_subject = f"{finding.subject} of {SEPARATE_ALERT_PREFIX}{stack}"
     return finding._replace(stack=stack, alert_subject=alert_subject)

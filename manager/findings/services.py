@@ -14,13 +14,13 @@ from common.protocol.checkup import ERROR, WARNING
 from manager.findings.data_locations import data_location_findings
 from manager.findings.expiry import UnsealSecret, client_ca_findings
 from manager.findings.finding import Finding, Kind
+from manager.findings.log_servers import log_server_findings
 from manager.findings.schedules import blocked_schedule_findings, blocked_schedule_notices
 from manager.findings.stacks import describe_origin, identify_paused_commit
 from manager.findings.verdict import ServiceVerdict
 from manager.findings.volumes import conflict_findings
 from manager.state.lookup import stack_name_of
 from manager.state.progress_lookup import current_progress
-from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.health import CONVERGING, assess_health
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.causes import CauseKind
@@ -35,6 +35,7 @@ def service_findings(view: StoreView, service: Service, verdict: ServiceVerdict,
         *conflict_findings(view, service),
         *data_location_findings(view, service),
         *blocked_schedule_findings(view, service),
+        *log_server_findings(view, service),
     )
     return [finding._replace(stack=stack_name_of(service)) for finding in findings]
 
@@ -49,11 +50,6 @@ def service_notices(view: StoreView, service: Service) -> Iterator[Finding]:
         remedy = f"check `shoal service logs {name}`; to remove it, run `shoal down` with its files"
         yield Finding(Kind.TASKS, WARNING, name, text, remedy, stack_name_of(service))
     yield from blocked_schedule_notices(view, service)
-    if is_abandoned_job(view, service):
-        name = service.spec.name
-        text = f"one-off command {name} was stopped before it finished, because its client disconnected"
-        remedy = f"read `shoal service logs {name}` within a day, or dismiss it with `shoal service rm {name}`"
-        yield Finding(Kind.TASKS, WARNING, name, text, remedy, stack_name_of(service))
 
 
 def describe_service_state(service: Service, verdict: ServiceVerdict) -> str:
@@ -67,8 +63,6 @@ def describe_service_state(service: Service, verdict: ServiceVerdict) -> str:
         return "restoring"
     if service.stopped:
         return "stopping" if health.state == CONVERGING else "stopped"
-    if verdict.is_abandoned:
-        return "stopped"
     if service.spec.schedule and not health.running:
         return "scheduled"
     if health.state == CONVERGING:

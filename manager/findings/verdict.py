@@ -13,13 +13,19 @@ from common.model import Secret, Service, WebRoute
 from common.protocol.checkup import ERROR, WARNING
 from common.reasons import Reason
 from common.web.idn import display_hostname
-from common.web.service_routes import explicit_web_routes, is_private_hostname, route_hostnames, terminates_tls
+from common.web.service_routes import (
+    explicit_web_routes,
+    is_localhost_name,
+    is_private_hostname,
+    needs_acme_certificate,
+    route_hostnames,
+    terminates_tls,
+)
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings import route_problems
 from manager.findings.cut_off import suggest_failover
 from manager.findings.web_details import CustomCertificateStatus, custom_certificate_ids, inspect_custom_certificate
-from manager.state.services.abandoned_jobs import is_abandoned_job
-from manager.state.services.health import HEALTHY, ServiceHealth, assess_health
+from manager.state.services.health import FAILED, HEALTHY, ServiceHealth, assess_health
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.problems import (
     CERTIFICATE,
@@ -36,6 +42,8 @@ from manager.state.status.problems import (
     find_task_problem,
 )
 from manager.state.status.recent_restarts import RecentRestarts, find_recent_restarts
+from manager.state.tasks.sidecars import is_one_off_command
+from manager.state.web.web_certificates import find_serving_certificate
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import unenforced_access_controls
 from manager.validation.node_policy import is_development_cluster
@@ -52,7 +60,6 @@ class ServiceVerdict(NamedTuple):
     problems: list[ServiceProblem]
     restarts: RecentRestarts | None
     is_excused: bool = False
-    is_abandoned: bool = False  # a one-off command that has lost its client
 
 
 class ServiceAssessor:
@@ -74,8 +81,8 @@ class ServiceAssessor:
     def assess(self, service: Service) -> ServiceVerdict:
         """Return the verdict. The automatic `.localhost` route is not part of it, because the service may not speak HTTP."""
         health = assess_health(self._view, service)
-        if is_abandoned_job(self._view, service):
-            return ServiceVerdict(health, [], None, is_abandoned=True)
+        if is_one_off_command(service):
+            return ServiceVerdict(health, _find_one_off_problems(self._view, service, health), None)
 
         restarts = find_recent_restarts(self._view, service)
         if is_failed_secondary_job(self._view, service):
@@ -104,6 +111,8 @@ class ServiceAssessor:
         address = f"{display_hostname(route.host)}{route.path}"
         have_tasks_exited = health.state == HEALTHY and health.done > 0
         for problem in self.route_problems(service, route, health):
+            if problem.level == ERROR and problem.check in (CERTIFICATE, DNS) and self._is_side_route(service, route):
+                problem = problem._replace(level=WARNING)
             if problem.check == TASKS and have_tasks_exited and not route.maintenance:
                 remedy = f"check `shoal service logs {service.spec.name}`: a server must keep running in the foreground"
                 yield ServiceProblem(ROUTE, ERROR, f"{address}: the service's tasks have exited", remedy)
@@ -111,6 +120,24 @@ class ServiceAssessor:
                 yield problem
             elif problem.check not in (TASKS, PORT):
                 yield problem._replace(text=f"{address}: {problem.text}")
+
+    def _is_side_route(self, service: Service, route: WebRoute) -> bool:
+        """Return whether the route's hostname has never served, while another hostname of the service does."""
+        if not route_problems.has_never_served(self._view, service, route):
+            return False
+        return any(other.host != route.host and self._is_serving(other) for other in explicit_web_routes(service.spec))
+
+    def _is_serving(self, route: WebRoute) -> bool:
+        """Return whether visitors reach the application at the route's hostname, as far as DNS and certificates show."""
+        if route.redirect or is_localhost_name(route.host):
+            return False
+        dns_problem = self._hostnames.problems.get(route.host) if self._hostnames else None
+        if dns_problem and dns_problem.level == ERROR:
+            return False
+        if not needs_acme_certificate(route):
+            return all(finding.level != ERROR for finding in self.custom_certificate(route).findings)
+        certificate = find_serving_certificate(self._view, route.host)
+        return certificate is not None and certificate.not_after > self._view.now
 
     def route_problems(self, service: Service, route: WebRoute, health: ServiceHealth) -> Iterator[ServiceProblem]:
         """Yield the problems of one route, ending with those of single nodes."""
@@ -148,6 +175,16 @@ class ServiceAssessor:
     @cached_property
     def _proxy_problems(self) -> list[ServiceProblem]:
         return route_problems.find_proxy_problems(self._view)
+
+
+def _find_one_off_problems(view: StoreView, service: Service, health: ServiceHealth) -> list[ServiceProblem]:
+    """Return only warnings, because the application works without the command."""
+    name = service.spec.name
+    if health.state == FAILED:
+        remedy = f"check `shoal service logs {name}`, and dismiss it with `shoal service rm {name}`"
+        return [ServiceProblem(TASKS, WARNING, f"one-off command {name} has failed: {health.reason}", remedy)]
+    problems = (find_task_problem(service, health), find_port_problem(view, service))
+    return [problem._replace(level=WARNING) for problem in problems if problem]
 
 
 def public_hostnames(services: Iterable[Service]) -> set[str]:

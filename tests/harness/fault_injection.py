@@ -16,7 +16,7 @@ from common.model.node import ManagerStatus
 from common.model.service import FORBID, CanaryState, JobRun, JobStatus, Schedule
 from common.model.shared import Mount
 from common.model.stack import FAILED, ROLLED_BACK
-from common.model.task import UNHEALTHY_ERROR, ClosedPorts
+from common.model.task import UNHEALTHY_ERROR, ClosedPorts, LogServerError
 from common.model.volume_placement import BackupSchedule, VolumeLoss
 from common.model.web import RequestFailure
 from manager.findings.finding import Kind
@@ -26,6 +26,7 @@ T = TypeVar("T", bound=StoredObject)
 HOST = "shop.internal"
 PUBLIC_HOST = "shop.example.com"
 SECOND_NODE = "second"
+LOG_SERVER_ERROR = LogServerError(server="tcp://logs.internal:514", reason="connection refused")
 
 
 def changed(original: Any, **fields: Any) -> Any:
@@ -132,6 +133,7 @@ INJECTIONS: dict[Kind, Callable[[Shop], list[StoredObject]]] = {
     Kind.SOCKET_GROUP: _split_socket_group,
     Kind.FILES: lambda shop: [shop.only(Task, status__restore_error="/data: no space left on device")],
     Kind.RELOAD: _fail_reload,
+    Kind.LOG_SERVER: lambda shop: [shop.only(Task, status__log_server_error=LOG_SERVER_ERROR)],
     Kind.BLOCKED_SCHEDULE: _block_schedule,
     Kind.STARTING: lambda shop: [shop.only(Task, status__state=TaskState.PREPARING)],
     Kind.CERTIFICATE_PENDING: lambda shop: [shop.route(host=PUBLIC_HOST)],

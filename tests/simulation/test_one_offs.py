@@ -7,8 +7,9 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
 from common.model import Deployment, Network, Service, Stack, TaskState
 from common.model.stop_reason import StopReason
+from common.protocol.checkup import WARNING
 from manager.findings.finder import Finder
-from manager.findings.services import describe_service_state, service_notices
+from manager.findings.finding import Finding
 from manager.loops.services.one_offs import ATTACHED_RETENTION, DETACHED_RETENTION, SCHEDULING_TIMEOUT
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.plans.translate import prepare_deployment
@@ -66,39 +67,49 @@ def test_one_off_warns_that_it_keeps_a_network_with_other_settings(cluster: Simu
     assert not any(isinstance(change.object, Network) for change in planned.changes)
 
 
+def list_findings(cluster: Simulation, job: Service) -> list[Finding]:
+    return Finder(cluster.view, None, VAULT.unseal_secret, uses_raft=True).check_subject(cluster.service(job.id))
+
+
 @pytest.mark.parametrize("detach", [False, True])
-def test_failed_one_off_never_reruns_and_is_removed(cluster: Simulation, detach: bool) -> None:
+def test_failed_one_off_is_only_a_warning_never_reruns_and_is_removed(cluster: Simulation, detach: bool) -> None:
     job = run_one_off(cluster, detach=detach)
-    cluster.report(cluster.tasks(job.id)[0], TaskState.FAILED)
-    cluster.settle()
+    abandon(cluster, job)
     assert not start_service(cluster.view, cluster.service(job.id), cluster.new_id)
-    cluster.advance((DETACHED_RETENTION if detach else ATTACHED_RETENTION).total_seconds() - 1)
+    cluster.advance((DETACHED_RETENTION if detach else ABANDONED_RETENTION).total_seconds() - 1)
     assert len(cluster.tasks(job.id)) == 1
+
+    [finding] = list_findings(cluster, job)
+    assert finding.level == WARNING
+    assert finding.text.startswith("one-off command shop_web-run-a has failed")
+    assert "`shoal service logs shop_web-run-a`" in finding.remedy
+
     cluster.advance(2)
     assert cluster.view.get(Service, job.id) is None
 
 
 def abandon(cluster: Simulation, job: Service, state: TaskState = TaskState.FAILED) -> None:
+    """End the command without removing its job."""
     cluster.report(cluster.tasks(job.id)[0], state)
-    task = cluster.tasks(job.id)[0]
-    cluster.commit(PutObject(replace(task, status=replace(task.status, stop_reason=StopReason.CLIENT_DISCONNECTED))))
     cluster.settle()
 
 
-@pytest.mark.parametrize("state", [TaskState.FAILED, TaskState.COMPLETE])
-def test_one_off_that_lost_its_client_is_only_a_notice_for_a_day(cluster: Simulation, state: TaskState) -> None:
+def test_one_off_that_completes_without_its_client_keeps_its_logs_for_a_day(cluster: Simulation) -> None:
     job = run_one_off(cluster)
-    abandon(cluster, job, state)
+    abandon(cluster, job, TaskState.COMPLETE)
     cluster.advance(ABANDONED_RETENTION.total_seconds() - 1)
-
-    job = cluster.service(job.id)
-    finder = Finder(cluster.view, None, VAULT.unseal_secret, uses_raft=True)
-    assert finder.check_subject(job) == []
-    assert describe_service_state(job, finder.assess(job)) == "stopped"
-    [notice] = service_notices(cluster.view, job)
-    assert "`shoal service logs shop_web-run-a`" in notice.remedy
+    assert list_findings(cluster, job) == []
 
     cluster.advance(2)
+    assert cluster.view.get(Service, job.id) is None
+
+
+def test_one_off_whose_client_never_connected_is_removed_soon(cluster: Simulation) -> None:
+    job = run_one_off(cluster)
+    task = cluster.tasks(job.id)[0]
+    status = replace(task.status, state=TaskState.FAILED, stop_reason=StopReason.START_FAILED)
+    cluster.commit(PutObject(replace(task, status=status)))
+    cluster.advance(ATTACHED_RETENTION.total_seconds() + 1)
     assert cluster.view.get(Service, job.id) is None
 
 

@@ -14,6 +14,7 @@ import msgspec
 
 from common.model import NodeDescription, PortConfig, Task
 from common.model.node import TLSInfo
+from common.model.task import LogServerError
 from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments, LogRequest, MembershipUpdate
 from worker.runtime.base import LogLine, LogReader
@@ -42,6 +43,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     dns_name: str = ""  # its hostname, in any case
     volume_paths: tuple[str, ...] | None = None  # where it mounts volumes
     restore_error: str = ""  # why it started with files that `watch` synced; lost when the daemon restarts
+    log_server_error: LogServerError | None = None
     exit_message: str = ""  # final output of a failed container
     fencing_reason: str = ""  # set if this node stopped the container to fence it
     awaited_service: str = ""  # it cannot start until this service runs, whose namespace it shares

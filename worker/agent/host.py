@@ -26,7 +26,7 @@ from worker.agent.containers.files import TaskSecretConfigFiles
 from worker.agent.containers.hooks import POST_START_EVENT, LifecycleHooks
 from worker.agent.containers.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.containers.naming import claim_container_name
-from worker.agent.containers.one_off import kill_if_abandoned, wait_for_claim
+from worker.agent.containers.one_off import end_input_if_abandoned, wait_for_claim
 from worker.agent.containers.shared_namespaces import (
     SharedNamespaces,
     find_owner_services,
@@ -51,6 +51,7 @@ from worker.agent.volumes.volumes_from import resolve_volumes_from
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager
+from worker.engine.lifecycle.log_forwarding import LOG_SERVER_EVENT
 from worker.engine.spec.mounts import has_persistent_data
 from worker.engine.synced_mounts import SyncedMounts
 from worker.host.events import EventBus
@@ -71,6 +72,7 @@ STATE_CHANGE_EVENTS = (
     "die",
     "destroy",
     POST_START_EVENT,
+    LOG_SERVER_EVENT,
 )
 
 
@@ -124,7 +126,7 @@ class EngineTaskHost:
                 self._files.remove(task_id)
         for id in self._container_ids.values():
             self.hooks.fail_if_interrupted(self.containers.get(id))
-            await kill_if_abandoned(self.containers, self.containers.get(id))
+            await end_input_if_abandoned(self.containers, self.containers.get(id))
         await self._retention.recover()
         return {task_id: self._inspect(id) for task_id, id in self._container_ids.items()}
 
@@ -444,6 +446,7 @@ class EngineTaskHost:
             dns_name=container.config.hostname,
             volume_paths=tuple(point.destination for point in container.record.mounts if point.type == "volume"),
             restore_error=self._restore_errors.get(container.labels.get(TASK_LABEL, ""), ""),
+            log_server_error=container.log_server_error,
             failure=self.hooks.get_failure(container),
             fencing_reason=self.lease.fencing_reason(container),
         )

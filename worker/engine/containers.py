@@ -189,6 +189,9 @@ class ContainerManager:
     async def notify(self, ref: str, signal: str) -> None:
         await stopping.notify(self._deps, self.get(ref), signal)
 
+    async def end_input(self, ref: str) -> None:
+        await stopping.end_input(self._deps, self.get(ref))
+
     async def pause(self, ref: str) -> None:
         await stopping.pause(self._deps, self.get(ref))
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import EXIT_DAEMON, ApiError, CliError
+from cli.api.errors import EXIT_DAEMON, ApiError, CliError, ConnectError
 from cli.api.urls import object_path
 from cli.escape import echo
 from cli.names.containers import task_container_id
@@ -26,16 +29,34 @@ QUIET_PERIOD = 2.0  # seconds before the reason for a delay is reported
 _LOST_NODE_REASONS = (StopReason.NODE_DOWN, StopReason.NODE_REMOVED, StopReason.VOLUME_FAILOVER)
 
 
+@contextmanager
+def _exiting_on_sigterm() -> Iterator[None]:
+    """Make a SIGTERM that is not forwarded to the command unwind the stack, as SIGINT does."""
+    previous = signal.signal(signal.SIGTERM, lambda signum, _: sys.exit(128 + signum))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+
+
+@_exiting_on_sigterm()
 def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions, files: OneOffFiles) -> int:
-    """Return the command's exit code. Raises CliError if it cannot start, or if its files cannot be copied."""
+    """Return the command's exit code. Raises CliError if it cannot start, or if its files cannot be copied.
+
+    An interrupt removes the job, which stops the command. If the connection or the output is lost, the command keeps running.
+    """
     keeps_job = False
     try:
         container = task_container_id(wait_for_one_off_task(client, job, "starting"))
         files.upload(container)
         try:
             code = ContainerAttachment(client, container, streams).attach_and_claim()
-        except CliError:
-            keeps_job = True  # after a lost connection, its logs show how far the command got
+        except ConnectError as error:
+            keeps_job = True
+            next_step = f"The command may still be running: check `shoal service logs {job}` before you repeat it"
+            raise ConnectError(f"{error.message}\n{next_step}", error.exit_code) from None
+        except (CliError, OSError):
+            keeps_job = True
             raise
         if code is None:
             wait_for_one_off_task(client, job, "complete")  # raises the task's error

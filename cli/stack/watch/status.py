@@ -78,7 +78,7 @@ def _format_warnings(status: StatusJson, names: Collection[str]) -> list[str]:
     for problem in (*status["Problems"], *status["Notices"]):
         is_unreachable = problem["Subject"] in names and problem["Check"] in _REACHABILITY_CHECKS
         is_node_proxy = problem["Check"] == "proxy" and problem["SubjectType"] == "node"
-        if is_unreachable or is_node_proxy or problem["Check"] in ("firewall", "requests", "files"):
+        if is_unreachable or is_node_proxy or problem["Check"] in ("firewall", "requests", "files", "logs"):
             remedy = f"; {problem['Remedy']}" if problem["Remedy"] else ""
             warnings.append(escape_control_chars(f"WARNING: {problem['Text']}{remedy}"))
     return warnings

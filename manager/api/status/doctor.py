@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
 
 from aiohttp import web
@@ -103,9 +103,11 @@ class DoctorApi(Endpoints):
         finder = create_finder(self._context, view)
         checks = [finder.check_cluster, finder.list_advice]
         checks += (partial(finder.check_subject, subject) for subject in list_production_subjects(view))
+        first: dict[Hashable, Finding] = {}
 
         def check_cluster(check: Callable[[], list[Finding]]) -> list[DoctorFinding]:
-            return [finding.to_doctor_finding() for finding in add_store_failure(check(), store_failure)]
+            findings = add_store_failure(check(), store_failure)
+            return [first.setdefault(finding.identity, finding).to_doctor_finding() for finding in findings]
 
         return [*dict.fromkeys(finding for check in checks for finding in run_doctor_check(check_cluster, check))]
 

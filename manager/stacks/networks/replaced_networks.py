@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from common.compose.errors import ComposeError
 from common.model import Network, Node, Service, Task
 from common.model.stop_reason import StopReason
+from common.one_off import COPIES_FILES_LABEL
 from manager.state.references import ReferenceReason, describe_holder, find_references
 from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.stable_version import without_earlier_versions
@@ -26,11 +27,18 @@ def _list_replaced_networks(changes: Sequence[Change]) -> list[Network]:
 
 
 def find_abandoned_jobs_on_replaced_networks(planned: StoreView, changes: Sequence[Change]) -> list[Service]:
-    """The deploy removes them, because their logs are no reason to reject it."""
+    """The deploy removes them, because their logs are no reason to reject it. Files that await a download are."""
     networks = _list_replaced_networks(changes)
     holders = (each.holder for network in networks for each in find_references(planned, "network", network.id))
     services = {holder.id: holder for holder in holders if isinstance(holder, Service)}
-    return [service for service in services.values() if is_abandoned_job(planned, service)]
+    return [
+        service for service in services.values() if is_abandoned_job(planned, service) and not _copies_files(service)
+    ]
+
+
+def _copies_files(service: Service) -> bool:
+    container = service.spec.task_template.container_spec
+    return container is not None and COPIES_FILES_LABEL in container.labels
 
 
 def find_blocked_replacements(planned: StoreView, changes: Sequence[Change]) -> Iterator[ComposeError]:

@@ -15,7 +15,6 @@ from common.model.service import Dependency
 from common.reasons import PORT_WAITS, Reason
 from common.text.update_failure import summarize_update_failure
 from manager.state.lookup import node_name
-from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.boot_order import find_booting_dependency
 from manager.state.services.dependencies import (
     find_dependency_cycle,
@@ -124,8 +123,6 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     is_unreachable = False  # no node could bind a published port
     if service.stopped:
         state, reason, cause = _assess_stopped_service(view, service)
-    elif is_abandoned_job(view, service):
-        state, reason, cause = Assessment(HEALTHY)
     elif service.spec.schedule:
         state, reason, cause = _assess_scheduled_job(view, service, counts)
     elif update and is_update_paused(service) and not awaits_approval(service):

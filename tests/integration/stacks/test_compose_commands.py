@@ -2,6 +2,8 @@
 
 import json
 import os
+import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -50,12 +52,12 @@ class Project:
         self.host, self.directory = host, directory
         self._env = {**os.environ, "SHOAL_CONFIG": str(directory / "config"), "PYTHONPATH": str(REPO)}
 
-    def spawn(self, *args: str, user: str = "alice") -> subprocess.Popen[str]:
+    def spawn(self, *args: str, user: str = "alice", stdin: int = subprocess.PIPE) -> subprocess.Popen[str]:
         target = ("--context", user) if user else ("-H", self.host.url)
         command = self.host.inside(sys.executable, "-m", "shoal", *target, *args)
         pipe = subprocess.PIPE
         return subprocess.Popen(
-            command, stdin=pipe, stdout=pipe, stderr=pipe, text=True, cwd=self.directory, env=self._env
+            command, stdin=stdin, stdout=pipe, stderr=pipe, text=True, cwd=self.directory, env=self._env
         )
 
     def run(self, *args: str, stdin: str = "", user: str = "alice") -> tuple[int, str, str]:
@@ -288,35 +290,61 @@ def test_one_off_command_fails_with_its_dependency(shop: Project) -> None:
     assert (code, "waiting for check to complete: task: non-zero exit (3)" in errors) == (125, True), errors
 
 
-def wait_for_interruption_notice(shop: Project) -> str:
-    """Return the job that the status notes. Other tests can leave problems, but none may concern that job."""
+def wait_for_failure_warning(shop: Project) -> str:
+    """Return the job of the failed command. Other tests can leave problems of their own."""
 
-    def find_job() -> str:
-        status = json.loads(shop.run("status", "--json")[1])
-        noted = {each["Subject"] for each in status["Notices"] if "its client disconnected" in each["Text"]}
-        return min(noted - {each["Subject"] for each in status["Problems"]}, default="")
+    def find_problem() -> dict[str, str]:
+        problems = json.loads(shop.run("status", "--json")[1])["Problems"]
+        return next((each for each in problems if each["Text"].startswith("one-off command")), {})
 
-    return until(find_job, "the status notes the command")
+    problem = until(find_problem, "the status reports the command")
+    assert problem["Level"] == "warning"
+    return problem["Subject"]
 
 
-def test_one_off_command_survives_a_deploy_but_not_its_client(shop: Project) -> None:
-    with shop.spawn("compose", "run", "-t", "-i=false", "web", "sh", "-c", "tty; exec sleep 100000") as client:
+@pytest.mark.parametrize(("terminal", "signum"), [("-t", signal.SIGKILL), ("-T", signal.SIGHUP)])
+def test_one_off_command_survives_a_deploy_and_its_client(shop: Project, terminal: str, signum: int) -> None:
+    script = "trap 'exit 1' HUP; echo started; cat; echo continued; exit 7"
+    master, slave = os.openpty()
+    stdin = slave if terminal == "-t" else subprocess.PIPE
+    with (
+        open(master),
+        open(slave),
+        shop.spawn("compose", "run", "--rm", terminal, "web", "sh", "-c", script, stdin=stdin) as client,
+    ):
         try:
-            assert client.stdout.readline().startswith("/dev/")
+            assert client.stdout.readline() == "started\n"
             shop.output("up", "-d")
             assert len(shop.host.call_api("/containers/json")) == 3
+            client.send_signal(signum)
+            assert client.wait(timeout=60) == -signum
+        finally:
+            client.kill()
+
+    job = wait_for_failure_warning(shop)
+    assert shop.output("service", "logs", "--raw", job).split() == ["started", "continued"]
+    shop.output("service", "rm", job)
+    until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "the job is removed")
+
+
+@pytest.mark.parametrize(
+    ("terminal", "signum", "code"), [("-t", signal.SIGTERM, 143), ("-T", signal.SIGTERM, 9), ("-T", signal.SIGINT, 9)]
+)
+def test_interrupt_stops_a_one_off_command(shop: Project, terminal: str, signum: int, code: int) -> None:
+    script = "trap 'exit 9' INT TERM; echo started; sleep 100000 & wait"
+    with shop.spawn("compose", "run", "--no-deps", terminal, "-i=false", "web", "sh", "-c", script) as client:
+        try:
+            assert client.stdout.readline() == "started\n"
+            client.send_signal(signum)
+            assert client.wait(timeout=60) == code
         finally:
             client.kill()
     until(lambda: len(shop.host.call_api("/containers/json")) == 2, "the command is stopped")
-
-    job = wait_for_interruption_notice(shop)
-    assert shop.output("service", "logs", "--raw", job).startswith("/dev/")
-    shop.output("service", "rm", job)
-    assert service_names(shop) == {"shop_web", "shop_db"}
+    until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "the job is removed")
 
 
-def test_one_off_command_is_stopped_and_not_repeated_after_a_daemon_crash(shop: Project) -> None:
-    script = "echo ran >>/data/runs; echo started; exec sleep 100000"
+def test_one_off_command_continues_and_is_not_repeated_after_a_daemon_crash(shop: Project) -> None:
+    script = "echo ran >>/data/runs; echo started; cat; until [ -e /go ]; do sleep 0.1; done; echo continued; exit 7"
     command = ("compose", "run", "--no-deps", "--name", "shop_task", "web", "sh", "-c", script)
     with shop.spawn(*command) as client:
         try:
@@ -328,12 +356,32 @@ def test_one_off_command_is_stopped_and_not_repeated_after_a_daemon_crash(shop: 
             errors = client.communicate(timeout=60)[1]
         finally:
             client.kill()
-    assert (client.returncode != 0, "Traceback" in errors) == (True, False), errors
-    until(lambda: len(shop.host.call_api("/containers/json")) == 2, "the command is stopped")
-    assert shop.output("service", "logs", "--raw", wait_for_interruption_notice(shop)) == "started\n"
+    assert (client.returncode != 0, "The command may still be running" in errors) == (True, True), errors
+    shop.host.docker("exec", "-d", "shop_task", "touch", "/go")
+    assert shop.output("service", "logs", "--raw", wait_for_failure_warning(shop)) == "started\ncontinued\n"
 
     assert shop.output(*command[:-1], "cat /data/runs") == "ran\n"
     until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "a command of the same name has removed its job")
+
+
+def test_task_starts_without_its_log_server_and_delivers_its_lines_later(shop: Project, tmp_path: Path) -> None:
+    address = f"unixgram://{tmp_path}/log"
+    options = ("--log-driver", "syslog", "--log-opt", f"syslog-address={address}", "--stop-signal", "KILL")
+    command = ("busybox", "sh", "-c", "echo early; exec sleep 100000")
+    shop.output("service", "create", "-d", "--name", "logger", "--no-resolve-image", *options, *command, user="")
+
+    def list_log_problems() -> list[tuple[str, str]]:
+        problems = json.loads(shop.run("status", "--all", "--json", user="")[1])["Problems"]
+        return [(each["Level"], each["Subject"]) for each in problems if each["Check"] == "logs"]
+
+    assert until(list_log_problems, "the status reports the server") == [("warning", address)]
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as server:
+        server.bind(str(tmp_path / "log"))
+        server.settimeout(60)
+        assert server.recv(9999).endswith(b"early\n")
+        until(lambda: not list_log_problems(), "the warning clears")
+    shop.output("service", "rm", "logger", user="")
+    until(lambda: len(shop.host.call_api("/containers/json")) == 2, "the task is stopped")
 
 
 def test_down_removes_the_images_that_rmi_selects(shop: Project) -> None:

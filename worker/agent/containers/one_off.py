@@ -1,7 +1,8 @@
-"""Ties the container of an attached one-off command (common/one_off.py) to the client that claims it."""
+"""Starts an attached one-off command (common/one_off.py) once its client claims it, and handles the loss of that client."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
@@ -9,6 +10,7 @@ from common.aio.timeouts import wait_event
 from common.errors import Conflict, NotFound, Unavailable
 from common.one_off import ATTACHED, ONE_OFF_LABEL
 from worker.engine.container.container import Container
+from worker.engine.container.record import ContainerState
 from worker.engine.containers import ContainerManager
 
 CLAIM_TIMEOUT = 30.0  # seconds
@@ -32,24 +34,37 @@ async def wait_for_claim(container: Container) -> None:
 
 
 @asynccontextmanager
-async def claim_container(containers: ContainerManager, container: Container) -> AsyncIterator[None]:
-    """Let the container run for the duration of the block. Raises Conflict unless it is waiting for a client."""
+async def claim_container(
+    containers: ContainerManager, container: Container
+) -> AsyncIterator[asyncio.Future[ContainerState]]:
+    """Let the container start, and yield a future for its exit. Raises Conflict unless it is waiting for a client.
+
+    The block lasts while the client is connected.
+    """
     if not _requires_claim(container) or container.claimed.is_set() or container.state.status != "created":
         raise Conflict(f"container {container.name} is not a one-off command that is waiting for its client")
+    exited = containers.wait(container.id, "next-exit")
     container.claimed.set()
     try:
-        yield
+        yield exited
     finally:
         container.claimed.clear()
+        exited.cancel()
         with suppress(NotFound):
-            async with container.lock:
-                pass  # let a start in progress finish, so that it can be stopped
-            await containers.stop_permanently(container.id)
+            await _release(containers, container, has_exited=not exited.cancelled())
 
 
-async def kill_if_abandoned(containers: ContainerManager, container: Container) -> None:
-    """Kill a one-off command whose client lost its connection when the daemon stopped."""
+async def _release(containers: ContainerManager, container: Container, *, has_exited: bool) -> None:
+    """Let a running command continue, unless it has ignored an interrupt. Any other must not start, or start again."""
+    async with container.lock:
+        pass  # let a start in progress finish
+    if container.running and not has_exited and not container.was_interrupted:
+        await containers.end_input(container.id)
+    else:
+        await containers.stop_permanently(container.id)
+
+
+async def end_input_if_abandoned(containers: ContainerManager, container: Container) -> None:
+    """End the input of a one-off command whose client lost its connection when the daemon stopped."""
     if _requires_claim(container) and container.running and not container.claimed.is_set():
-        container.is_final_run = True
-        with suppress(Conflict, NotFound):
-            await containers.kill(container.id)
+        await containers.end_input(container.id)

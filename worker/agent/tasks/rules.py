@@ -244,6 +244,7 @@ def next_status(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
             _advance_running(tracked, now)
             or _report_early_ports(tracked)
             or _report_reload_error(tracked)
+            or _report_log_server_error(tracked, tracked.observed)
             or _report_hostname(tracked, tracked.observed)
         )
     return _advance_exited(tracked, now)
@@ -362,6 +363,11 @@ def _report_early_ports(tracked: TrackedTask) -> TaskStatus | None:
 def _report_reload_error(tracked: TrackedTask) -> TaskStatus | None:
     error = tracked.reload_error
     return replace(tracked.status, reload_error=error) if error != tracked.status.reload_error else None
+
+
+def _report_log_server_error(tracked: TrackedTask, observed: ObservedContainer) -> TaskStatus | None:
+    error = observed.log_server_error
+    return replace(tracked.status, log_server_error=error) if error != tracked.status.log_server_error else None
 
 
 def _report_hostname(tracked: TrackedTask, observed: ObservedContainer) -> TaskStatus | None:
@@ -549,6 +555,7 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         dns_name=observed.dns_name if tracked.task and tracked.task.networks_attachments else "",
         volume_paths=observed.volume_paths if _retains_data(tracked.task) else None,
         restore_error=observed.restore_error or tracked.status.restore_error,
+        log_server_error=observed.log_server_error,
         stateless=observed.stateless and _may_start_first_by_default(tracked.task),
         has_writable_mount=not observed.stateless,
         healthy=tracked.health in ("", "healthy"),

@@ -196,10 +196,10 @@ class _ContainerEndpoints:
             return web.Response(body=await anext(chunks), content_type="application/json")
 
     async def claim(self, request: web.Request) -> web.StreamResponse:
-        """Let a one-off command start, and respond like `wait`. The command is stopped if the client disconnects."""
+        """Let a one-off command start, and respond like `wait`. If the client disconnects, the command's input ends."""
         container = self._containers.get(_container_ref(request))
-        async with claim_container(self._containers, container):
-            chunks = _wait_result(self._containers.wait(container.id, "next-exit"), with_error=True)
+        async with claim_container(self._containers, container) as exited:
+            chunks = _wait_result(exited, with_error=True)
             return await stream_response(request, chunks, must_complete=True)
 
     async def remove(self, request: web.Request) -> web.Response:

@@ -12,6 +12,7 @@ import msgspec
 
 from common.aio.backoff import Backoff
 from common.model.container import ContainerConfig, HostConfig
+from common.model.task import LogServerError
 from worker.engine.container.record import ContainerHealth, ContainerRecord, ContainerState
 from worker.engine.container.store import ContainerStore
 from worker.engine.container.waiters import AttachWaiters, RecurringEvent
@@ -45,6 +46,7 @@ class Container:
         self.lock = asyncio.Lock()
         self.attach_waiters = AttachWaiters()
         self.claimed = asyncio.Event()  # set while the client of a one-off command is connected
+        self.was_interrupted = False  # a user has sent it SIGINT or SIGTERM
         self.uploaded_bytes = 0  # through the archive endpoint, since the daemon started
         self.ended: RecurringEvent[ContainerState] = RecurringEvent()
         self.removed: RecurringEvent[ContainerState] = RecurringEvent()
@@ -62,6 +64,7 @@ class Container:
         self._state_changed: RecurringEvent[None] = RecurringEvent()
         self.log_forward_lock = asyncio.Lock()  # held while a run's lines are forwarded to a log server
         self.log_forward_abandoned = asyncio.Event()
+        self.log_server_error: LogServerError | None = None
         self.cached_summary: dict[str, Any] | None = None
 
     @property

@@ -1,7 +1,7 @@
 """Forwards container logs to log servers, using the node's local log as the buffer.
 
 A cursor is saved next to the log, so that forwarding resumes after a restart of the daemon or the container. Lines that are
-rotated out while the server is unreachable are lost.
+rotated out while the server is unreachable are lost. The container writes only to the local log, so it never waits for the server.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from common.aio.backoff import Backoff
 from common.aio.timeouts import wait_event
 from common.errors import Unavailable
 from common.fs.durable import write_file_atomically
-from worker.engine.container.container import Container
+from common.model.task import LogServerError
+from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.spec.log_config import log_attributes, log_tag
 from worker.runtime.base import LogLine
@@ -26,6 +27,8 @@ from worker.runtime.logdrivers.base import LogDriver, LogSourceContainer
 from worker.runtime.logdrivers.registry import LOG_DRIVERS
 
 log = structlog.get_logger()
+LOG_SERVER_EVENT = "log_server"  # published when the log server of a task becomes unreachable or reachable
+_MAX_REASON_LENGTH = 200  # characters
 _RECONNECT_BACKOFF = 0.5, 30.0  # seconds: initial, maximum
 _FLUSH_TIMEOUT = 5.0  # seconds that a removal waits for unsent lines
 
@@ -53,7 +56,12 @@ def should_forward_logs(container: Container) -> bool:
 
 
 async def check_log_server(container: Container) -> None:
-    """Check at container start that the log server is reachable, unless logging is non-blocking or async. Raises Unavailable."""
+    """Check that the log server of a standalone container is reachable, as Docker does at a start. Raises Unavailable.
+
+    A task starts in any case, and its status reports the server.
+    """
+    if TASK_LABEL in container.labels:
+        return
     options = container.host_config.log_config.config
     blocking = options.get("mode") != "non-blocking" and options.get("fluentd-async", "").lower() not in (
         "1",
@@ -66,12 +74,20 @@ async def check_log_server(container: Container) -> None:
     try:
         await driver.open()
     except OSError as error:
-        reason = f"{error}" or "no response"
         raise Unavailable(
-            f"failed to initialize logging driver {container.host_config.log_config.type}: {reason}"
+            f"failed to initialize logging driver {container.host_config.log_config.type}: {_describe_error(error)}"
         ) from None
     finally:
         driver.close()
+
+
+def _describe_error(error: OSError) -> str:
+    return str(error)[:_MAX_REASON_LENGTH] or "no response"
+
+
+def _describe_server(container: Container) -> str:
+    config = container.host_config.log_config
+    return config.config.get(f"{config.type}-address") or config.type
 
 
 def _create_driver(container: Container) -> LogDriver:
@@ -95,9 +111,10 @@ async def forward_logs(deps: ContainerDeps, container: Container) -> None:
     file = deps.store.container_dir(container.id) / "sent.json"
     async with container.log_forward_lock:  # an earlier run's lines go first
         cursor = _load_cursor(file)
-        driver = _RetryingDriver(_create_driver(container), container)
+        driver = _RetryingDriver(deps, _create_driver(container), container)
         first_batch = True
         try:
+            await driver.connect_while_running()
             reader = deps.runtime.log(container.id, container.log_path)
             async for batch in reader.read_batches(follow=True, since=cursor.nanos or None):
                 unsent = cursor.skip_sent(batch) if first_batch else batch
@@ -122,29 +139,58 @@ async def flush_logs(container: Container) -> None:
 
 
 class _RetryingDriver:
-    """Wraps a driver to reconnect and resend with exponential backoff."""
+    """Wraps a driver to reconnect and resend with exponential backoff, and maintains `Container.log_server_error`."""
 
-    def __init__(self, driver: LogDriver, container: Container) -> None:
+    def __init__(self, deps: ContainerDeps, driver: LogDriver, container: Container) -> None:
+        self._deps = deps
         self._driver = driver
         self._container = container
         self._is_open = False
+        self._failures = 0  # consecutive
+
+    async def connect_while_running(self) -> None:
+        """Connect before the first line, so that an outage is also reported for a container that prints nothing."""
+        backoff = Backoff(*_RECONNECT_BACKOFF)
+        while self._container.running and not await self._try_send(()):
+            await wait_event(backoff.next_delay(), self._container.log_forward_abandoned)
 
     async def send(self, lines: Sequence[LogLine]) -> bool:
         """Send `lines`, retrying until they arrive. Return False if the container was removed first."""
         backoff = Backoff(*_RECONNECT_BACKOFF)
-        while True:
-            try:
-                if not self._is_open:
-                    await self._driver.open()
-                    self._is_open = True
+        while not await self._try_send(lines):
+            if await wait_event(backoff.next_delay(), self._container.log_forward_abandoned):
+                return False
+        return not self._container.log_forward_abandoned.is_set()
+
+    async def _try_send(self, lines: Sequence[LogLine]) -> bool:
+        try:
+            if not self._is_open:
+                await self._driver.open()
+                self._is_open = True
+            if lines:
                 await self._driver.send(lines)
-                return not self._container.log_forward_abandoned.is_set()
-            except OSError as error:
-                self.close()
-                if backoff.delay == _RECONNECT_BACKOFF[0]:
-                    log.warning("log server is unreachable", container=self._container.id, error=str(error))
-                if await wait_event(backoff.next_delay(), self._container.log_forward_abandoned):
-                    return False
+        except OSError as error:
+            self.close()
+            self._record_failure(error)
+            return False
+
+        self._failures = 0
+        self._set_error(None)
+        return True
+
+    def _record_failure(self, error: OSError) -> None:
+        """Report the second failure in a row. The first may only mean that the server has closed an idle connection."""
+        self._failures += 1
+        if self._failures == 2:
+            log.warning("log server is unreachable", container=self._container.id, error=str(error))
+            self._set_error(LogServerError(server=_describe_server(self._container), reason=_describe_error(error)))
+
+    def _set_error(self, error: LogServerError | None) -> None:
+        if error == self._container.log_server_error:
+            return
+        self._container.log_server_error = error
+        if TASK_LABEL in self._container.labels:
+            self._deps.publish_event(self._container, LOG_SERVER_EVENT)
 
     def close(self) -> None:
         self._is_open = False

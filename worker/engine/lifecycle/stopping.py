@@ -7,7 +7,7 @@ import os
 import signal as signals
 import subprocess
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import structlog
 
@@ -21,6 +21,7 @@ DEFAULT_STOP_TIMEOUT = 10  # seconds between the stop signal and SIGKILL
 MAX_SHUTDOWN_GRACE = 60  # seconds; any longer and init would kill the daemon itself
 _KILL_TIMEOUT = 5  # seconds to wait for an exit after SIGKILL
 _EXIT_POLL_INTERVAL = 0.05
+_TERMINAL_EOF = b"\x04"  # Ctrl-D
 log = structlog.get_logger()
 
 
@@ -76,6 +77,8 @@ async def kill(deps: ContainerDeps, container: Container, signal: str = "") -> N
     if signum == signals.SIGKILL:
         await _terminate(deps, container, signum, 0)
         return
+    if signum in (signals.SIGINT, signals.SIGTERM):
+        container.was_interrupted = True
     if signum == stop_signal(container):
         await _mark_manually_stopped(deps, container)
     await notify(deps, container, signal)
@@ -87,6 +90,20 @@ async def notify(deps: ContainerDeps, container: Container, signal: str) -> None
     _require_running(container)
     await deps.runtime.kill(container.id, signum)
     deps.publish_event(container, "kill", {"signal": str(signum)})
+
+
+async def end_input(deps: ContainerDeps, container: Container) -> None:
+    """Close the standard input of a container with `stdin_once`, or type Ctrl-D on its terminal. Idempotent.
+
+    Closing a terminal would send SIGHUP, and a second Ctrl-D could make a shell run a line that was only partly typed.
+    """
+    if not container.config.open_stdin or container.state.has_input_ended:
+        return
+    container.set_state(has_input_ended=True)
+    with suppress(Conflict, ConnectionError), closing(await deps.runtime.attach(container.id)) as streams:
+        if container.config.tty:
+            await streams.write(_TERMINAL_EOF)
+        streams.close_stdin()
 
 
 def _require_running(container: Container) -> None:

@@ -1,15 +1,16 @@
-"""Tests how long a node waits for the client of a one-off command."""
+"""Tests how long a node waits for the client of a one-off command, and what it does without it."""
 
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from common.errors import Unavailable
 from common.one_off import ATTACHED, ONE_OFF_LABEL
 from tests.harness import virtual_time
-from worker.agent.containers.one_off import CLAIM_TIMEOUT, wait_for_claim
+from worker.agent.containers.one_off import CLAIM_TIMEOUT, claim_container, wait_for_claim
 
 
 def test_node_waits_only_while_the_upload_makes_progress() -> None:
@@ -25,3 +26,27 @@ def test_node_waits_only_while_the_upload_makes_progress() -> None:
             await asyncio.wait_for(waiting, 3 * CLAIM_TIMEOUT)
 
     virtual_time.run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("situation", "is_stopped"),
+    [("running", False), ("not started", True), ("interrupted", True), ("restarted by a user", True)],
+)
+async def test_only_an_undisturbed_command_outlives_its_client(situation: str, is_stopped: bool) -> None:
+    container: Any = SimpleNamespace(
+        id="c",
+        labels={ONE_OFF_LABEL: ATTACHED},
+        claimed=asyncio.Event(),
+        lock=asyncio.Lock(),
+        state=SimpleNamespace(status="created"),
+    )
+    containers = AsyncMock(wait=lambda *_: asyncio.Future())
+
+    async with claim_container(containers, container) as exited:
+        container.running = situation != "not started"
+        container.was_interrupted = situation == "interrupted"
+        if situation == "restarted by a user":
+            exited.set_result(container.state)
+
+    assert containers.stop_permanently.called == is_stopped
+    assert containers.end_input.called != is_stopped
