@@ -302,7 +302,7 @@ async def test_failing_certificates_are_reported_only_if_a_route_uses_them() -> 
         make_certificate("unused.example", since=-89, until=1, trouble="no DNS"),
     )
     assert [(finding.level, re.sub(r"[\d :-]+ UTC", " TIME", finding.text)) for finding in findings] == [
-        (ERROR, "a.example: timed out"),
         (ERROR, "c.example: the certificate has expired, and renewal failed: refused (last success TIME)"),
+        (WARNING, "a.example: timed out"),
         (WARNING, "b.example: certificate renewal failed: no DNS (last success TIME)"),
     ]
