@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from cli.api.errors import CliError
+from cli.consent import NOTHING_CHANGED
 from cli.provision.facts import HostFacts
-from cli.provision.findings import NOTHING_CHANGED
 from cli.provision.survey import JoinRequest
 from common.development import describe_cluster_refusal
 from common.volume_pool import AUTO, OFF

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from cli.api.errors import CliError
+from cli.consent import NOTHING_CHANGED
 
 ERROR, WARNING = "error", "warning"
-NOTHING_CHANGED = "Nothing was changed."
 
 
 class Finding(NamedTuple):

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from cli.consent import NOTHING_CHANGED
 from cli.escape import echo, escape_control_chars
-from cli.provision.findings import NOTHING_CHANGED, Finding
+from cli.provision.findings import Finding
 from cli.show.prompt import confirm, is_interactive
 from cli.show.table import print_wrapped_table
 

@@ -9,11 +9,12 @@ from typing import NamedTuple
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.ssh import SshDestination
+from cli.consent import NOTHING_CHANGED
 from cli.provision import checks, plan
 from cli.provision.address_change import AddressChange
 from cli.provision.encryption import check_encryption
 from cli.provision.facts import HostFacts, Port, gather_facts
-from cli.provision.findings import NOTHING_CHANGED, WARNING, Finding, raise_errors
+from cli.provision.findings import WARNING, Finding, raise_errors
 from cli.provision.firewall import FirewallPlan, plan_firewall
 from cli.provision.network_survey import NetworkSurvey
 from cli.provision.nodes import ClusterFacts, gather_cluster_facts

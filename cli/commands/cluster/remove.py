@@ -20,6 +20,7 @@ from cli.commands.cluster.hosts import (
     require_cluster_manager,
     wheels_option,
 )
+from cli.consent import NOTHING_CHANGED
 from cli.context_pin import load_pinned_context
 from cli.endpoint import parse_daemon_address
 from cli.flags.command import ShoalCommand
@@ -27,7 +28,7 @@ from cli.provision import saved_context
 from cli.provision.bundle import build_bundle
 from cli.provision.dissolution import check_dissolution, dissolve_cluster
 from cli.provision.facts import parse_daemon_info
-from cli.provision.findings import NOTHING_CHANGED, WARNING, Finding, raise_errors
+from cli.provision.findings import WARNING, Finding, raise_errors
 from cli.provision.nodes import ClusterNode, list_nodes
 from cli.provision.progress import HostProgress
 from cli.provision.prompt import confirm_plan, print_warnings, show_plan

@@ -14,7 +14,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.commands.cluster.hosts import parse_hosts, plan_options
 from cli.commands.swarm.encryption import encryption_option
-from cli.consent import require_consent
+from cli.consent import NOTHING_CHANGED, require_consent
 from cli.context_pin import PinnedContext, load_pinned_context
 from cli.data_loss import force_new_cluster, print_data_loss_warnings
 from cli.endpoint import context_address_parser
@@ -25,7 +25,7 @@ from cli.node_addresses import login_labels
 from cli.provision import saved_context
 from cli.provision.addresses import depends_on_ipv6
 from cli.provision.facts import HostFacts, parse_daemon_info
-from cli.provision.findings import NOTHING_CHANGED, Finding, raise_errors
+from cli.provision.findings import Finding, raise_errors
 from cli.provision.formation import init_cluster
 from cli.provision.nodes import fetch_node, update_node
 from cli.provision.progress import HostProgress, Report, wait_until

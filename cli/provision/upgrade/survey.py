@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.ssh import SshDestination
-from cli.provision.findings import NOTHING_CHANGED, WARNING, Finding, raise_errors
+from cli.consent import NOTHING_CHANGED
+from cli.provision.findings import WARNING, Finding, raise_errors
 from cli.provision.nodes import ClusterNode, list_nodes
 from cli.provision.saved_context import find_logins
 from cli.provision.survey import HostInspection
