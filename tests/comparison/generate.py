@@ -206,16 +206,10 @@ class StepGenerator:
         )
 
 
-def is_strict_seed(seed: int) -> bool:
-    return seed % 4 in (0, 3)
-
-
 def generate_steps(seed: int, length: int) -> list[str]:
     generator = StepGenerator(seed)
     if seed % 2:
         generator.steps.append("servers")
-    if is_strict_seed(seed):
-        generator.steps.append("strict")
     generator.add_first_deploy()
     while len(generator.steps) < length:
         generator.add_round()

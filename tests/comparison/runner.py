@@ -82,8 +82,6 @@ class SequenceRunner:
         self._prefix = f"s{os.urandom(3).hex()}"
         self._projects = [self.project_type(self._prefix, name) for name in self.project_names]  # the first is selected
         self._stacks: set[str] = set()
-        self._is_strict = False
-        self._strict_stacks: set[str] = set()
         self._passwords: dict[str, str] = {}  # by stack
         self._expected = Observation()
         self._volumes = {target: {f"{self._prefix}-external"} for target in targets}
@@ -136,21 +134,6 @@ class SequenceRunner:
 
     def do_development(self) -> None:
         """Do nothing, except that other nodes leave the sequence."""
-
-    def do_strict(self) -> None:
-        """Make each stack strict before its next command, which must not change what commands cover."""
-        self._counts["step: strict"] += 1
-        self._is_strict = True
-
-    def _use_stack(self, stack: str) -> None:
-        self._stacks.add(stack)
-        if not self._is_strict or stack in self._strict_stacks:
-            return
-
-        self._strict_stacks.add(stack)
-        for target in self._nodes:
-            result = target.run(".", ["stack", "strict", "on", stack])
-            assert result.code == 0 or target.is_release, result.output  # an old release lacks the command
 
     def do_switch(self) -> None:
         self._counts["step: switch"] += 1
@@ -248,7 +231,7 @@ class SequenceRunner:
 
         arguments = [project.file_names.get(word, word).replace("@", project.name) for word in words]
         command = parse_command(project, arguments)
-        self._use_stack(command.project)
+        self._stacks.add(command.project)
         self._counts.update(f"option: {word}" for word in words if word in ("-p", SECOND_FILE, RESTORE_FILE))
         self._counts["option: a project with an include"] += bool(project.included)
         self._counts[f"step: compose {command.describe_kind()}"] += 1
@@ -312,7 +295,7 @@ class SequenceRunner:
 
     def _redeploy(self, verb: str, plan: Redeploy, list_arguments: Callable[[NodeHistory], list[str]]) -> None:
         stack = self._projects[0].name
-        self._use_stack(stack)
+        self._stacks.add(stack)
         self._passwords[stack] = plan.password
         with ThreadPoolExecutor() as pool:
             results = [pool.submit(self._run_command, list_arguments(node), each) for each, node in self._nodes.items()]

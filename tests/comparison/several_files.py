@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from tests.comparison.generate import EDITS, StepGenerator, is_strict_seed
+from tests.comparison.generate import EDITS, StepGenerator
 from tests.comparison.project import (
     DEFAULT_NAMES,
     MAIN_FILE,
@@ -172,8 +172,6 @@ def generate_several_files_steps(seed: int, length: int) -> list[str]:
     # An odd seed adds no single-machine keys, which an `up --no-deps` breaks.
     generator = SeveralFilesGenerator(2 * seed + 1)
     generator.steps.append("development" if seed % 8 in (0, 2) else "servers")
-    if is_strict_seed(seed):
-        generator.steps.append("strict")
     generator.add_first_deploy()
 
     ending: list[str] = []

@@ -236,7 +236,6 @@ class ShoalTarget(Target):
             environment = select_source(source)
             self._wrapper = ["env", f"--chdir={source}", *environment]
         super().__init__(name, engine, *environment, sys.executable, "-m", "shoal", "-H", engine.url)
-        self.is_release = source is not None
 
     def _complete_command(self, arguments: Sequence[str]) -> list[str]:
         group = [] if arguments[0] in _SHOAL_COMMANDS else ["compose"]

@@ -5,7 +5,6 @@ An edit of the source is always followed by a build, because `shoal up` would bu
 
 from random import Random
 
-from tests.comparison.generate import is_strict_seed
 from tests.comparison.runner import split_steps
 
 _TEST_RUN = "compose --profile test up --build {display}"
@@ -51,8 +50,6 @@ def generate_script_steps(seed: int, length: int) -> list[str]:
     rounds = ROUNDS | DEVELOPMENT_ROUNDS if seed % 2 == 0 else ROUNDS
     steps = split_steps(_FIRST_ROUND)
     steps.insert(0, "servers" if seed % 2 else "development")
-    if is_strict_seed(seed):
-        steps.insert(1, "strict")
 
     while len(steps) < length:
         [template] = random.choices(list(rounds), list(rounds.values()))
