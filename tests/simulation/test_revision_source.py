@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from common.text.git_addresses import normalize_remote
+from common.text.git_addresses import is_same_repository, normalize_remote
 from manager.findings.finding import Kind
 from tests.harness.findings import list_alerts
 from tests.harness.git_repository import GitRepository
@@ -97,6 +97,21 @@ def test_plan_shows_a_clones_other_value_without_a_warning(
 )
 def test_all_addresses_of_a_repository_are_equal(remote: str) -> None:
     assert normalize_remote(remote) == "example.com/team/shop"
+
+
+@pytest.mark.parametrize(
+    ("ssh", "https"),
+    [
+        ("git@ssh.dev.azure.com:v3/acme/web/shop", "https://acme@dev.azure.com/acme/web/_git/shop"),
+        ("acme@vs-ssh.visualstudio.com:v3/acme/web/shop", "https://acme.visualstudio.com/web/_git/shop"),
+        ("git@ssh.dev.azure.com:v3/acme/web/shop", "https://acme.visualstudio.com/DefaultCollection/web/_git/shop"),
+        ("ssh://git@git.example.com:7999/web/shop.git", "https://git.example.com/scm/WEB/shop.git"),
+        ("ssh://git@example.com:7999/web/shop.git", "https://example.com/bitbucket/scm/web/shop.git"),
+    ],
+)
+def test_server_with_a_path_for_each_protocol_has_one_repository(ssh: str, https: str) -> None:
+    assert is_same_repository(normalize_remote(ssh), normalize_remote(https))
+    assert not is_same_repository(normalize_remote(ssh.replace("web/", "other/")), normalize_remote(https))
 
 
 def test_notification_names_the_commit_that_was_rolled_back(cluster: VirtualCluster, checkout: GitRepository) -> None:
