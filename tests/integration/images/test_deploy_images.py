@@ -233,6 +233,23 @@ async def test_moved_tag_is_the_users_own_only_if_it_refuses_anonymous_pulls(tok
         assert (await node.resolve()).own_tags == own_tags
 
 
+async def test_failed_anonymous_query_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running_node() as node:
+        resolve_digest = node.distribution.resolve_digest
+
+        async def fail_if_anonymous(reference: Any, credentials: RegistryCredentials) -> Any:
+            if credentials == ANONYMOUS:
+                raise Unavailable("rate limit")
+            return await resolve_digest(reference, credentials)
+
+        monkeypatch.setattr(node.distribution, "resolve_digest", fail_if_anonymous)
+        node.cluster_credentials = {node.registry.host: encode_auth_header(CREDENTIALS)}
+        node.registry.index("1", amd64=b"new")
+        deployment = await node.resolve()
+        assert deployment.own_tags == []
+        assert deployment.notes[-1].endswith("do not follow its tag: rate limit")
+
+
 async def test_built_image_gets_its_platform() -> None:
     async with running_node() as node:
         given = PinnedImage(digest=node.registry.image("1", [layer({"a": b""})], architecture="s390x")["digest"])

@@ -223,7 +223,10 @@ class _ImageResolver:
             return True
         try:
             return await self._query(self._needs_credentials, image)
-        except ShoalError:
+        except ShoalError as error:
+            self.notes.append(
+                f"cannot check whether {image.name} is private, so services with data do not follow its tag: {error}"
+            )
             return False
 
     async def _needs_credentials(self, reference: ImageReference, credentials: RegistryCredentials) -> bool:
