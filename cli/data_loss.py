@@ -15,9 +15,14 @@ if TYPE_CHECKING:
     from common.responses.nodes import DataLossWarningsJson, InitResultJson
 
 
-def require_consent_to_losses(client: DaemonClient, plan_paths: Iterable[str], *, yes: bool) -> list[str]:
-    """Return the losses that the user has accepted, of those that each path reports. Raises Stopped or SilentExit."""
-    losses = [loss for path in plan_paths for loss in _fetch_losses(client, path)]
+def require_consent_to_losses(
+    client: DaemonClient, plan_paths: Iterable[str], *, yes: bool, removed: Sequence[str] = ()
+) -> list[str]:
+    """Return the losses that the user has accepted, of those that each path reports. Raises Stopped or SilentExit.
+
+    The copies on the `removed` nodes do not count.
+    """
+    losses = [loss for path in plan_paths for loss in _fetch_losses(client, path, removed)]
     require_consent(losses, yes=yes)
     return losses
 
@@ -40,9 +45,9 @@ def print_data_loss_warnings(warnings: Iterable[str]) -> None:
         print(f"WARNING: {escape_control_chars(warning)}", file=sys.stderr)
 
 
-def _fetch_losses(client: DaemonClient, path: str) -> list[str]:
+def _fetch_losses(client: DaemonClient, path: str, removed: Sequence[str]) -> list[str]:
     try:
-        plan: DataLossWarningsJson = client.get(path)
+        plan: DataLossWarningsJson = client.get(path, remove=[*removed])
     except ApiError:  # Docker Engine lacks the endpoint, and the command reports any other error
         return []
     return [escape_control_chars(warning) for warning in plan["Warnings"] if warning not in plan.get("Notes", ())]

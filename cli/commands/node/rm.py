@@ -25,7 +25,7 @@ def rm(session: CliSession, force: bool, yes: bool, names: tuple[str, ...]) -> N
     """Stops if a node has the only copy of some data, unless you pass --yes."""
     announce_remote_target(session, "Node", *names)
     plan_paths = ["/shoal/v1/cluster" + object_path("node-data", name) for name in names]
-    accepted = require_consent_to_losses(session.client, plan_paths, yes=yes)
+    accepted = require_consent_to_losses(session.client, plan_paths, yes=yes, removed=names)
 
     def remove_node(name: str) -> None:
         response = session.client.delete(object_path("nodes", name), force=force)

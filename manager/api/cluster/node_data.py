@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from common.api import http
 from common.errors import NoSpace, Unavailable
@@ -24,7 +25,7 @@ from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.state.backups.backup_repositories import can_copy_backups, find_targets_lost_with_node
 from manager.state.images.image_waits import describe_image_wait_remedy, find_image_wait_status
 from manager.state.images.standby import find_move_image_error, is_move_target_pulling
-from manager.state.lookup import node_name, require_object
+from manager.state.lookup import find_object, node_name, require_object
 from manager.state.removal.node_data import (
     describe_data_lost_with_cluster,
     describe_data_lost_with_node,
@@ -42,13 +43,20 @@ class NodeRemovalWarningsApi(Endpoints):
         return [web.get(f"{NODE_DATA_PATH}/{{id}}", self.get_warnings)]
 
     async def get_warnings(self, request: web.Request) -> web.Response:
-        """Report the node's data, except for the volumes that draining the nodes in `drain` would move."""
+        """Report the node's data, except for the volumes that draining the nodes in `drain` would move.
+
+        The nodes in `drain` and `remove` leave with it. `node rm` skips a name that does not exist, and so does `remove`.
+        """
         view = self._context.view
         node = require_object(view, Node, request.match_info["id"])
         drained = [require_object(view, Node, id) for id in request.query.getall("drain", [])]
         plan = DrainPlan(view, drained)
         images = http.query_bool(request, "images", default=True)
-        removed_with = [each.id for each in drained]
+        named = (find_object(view, Node, name) for name in request.query.getall("remove", []))
+        removed = [each for each in named if each and each.id != node.id]
+        for each in removed:  # so that its images and backups do not count as copies
+            plan.view.put(replace(each, status=replace(each.status, state="down")))
+        removed_with = [each.id for each in (*drained, *removed)]
         warnings = describe_data_lost_with_node(plan.view, node, images=images, removed_with=removed_with)
         warnings += dict.fromkeys(_describe_stranded_services(plan.view, node))
 

@@ -209,10 +209,14 @@ def _describe_unplaced_volumes(view: StoreView, node: Node, leaving: Collection[
     for name in node.description.volumes or ():
         if name in unused and needs_restore_if_lost(view, unused[name]):
             yield _describe_wait(view, unused[name], node, leaving)
-        elif find_volume_placement(view, name) is None and view.size(Node, "volume", name) == 1:
+        elif find_volume_placement(view, name) is None and not _stays_on_a_node(view, name, leaving):
             services = referencing_services(find_references(view, "volume", name), ReferenceReason.SPEC)
             if any(_keeps_data_in(service, name) for service in services):
                 yield f"volume {name} exists only on node {node_name(node)}: services lose its data"
+
+
+def _stays_on_a_node(view: StoreView, volume: str, leaving: Collection[str]) -> bool:
+    return any(node.id not in leaving for node in view.find(Node, "volume", volume))
 
 
 def _keeps_data_in(service: Service, volume: str) -> bool:
