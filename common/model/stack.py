@@ -101,7 +101,10 @@ class CommitHistory(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class ProjectDeploy(Spec, frozen=True, kw_only=True):
-    """Records a deploy from a project's compose `files`, with the `services` that no later one has deployed."""
+    """Records a deploy from a project's compose `files`, with the `services` that no later one has deployed.
+
+    With `skips_builds`, it has not compared the images with the project's code, as with --no-build.
+    """
 
     project: ProjectIdentity
     files: list[str] = []
@@ -109,6 +112,7 @@ class ProjectDeploy(Spec, frozen=True, kw_only=True):
     source: RevisionSource | None = None
     history: CommitHistory = CommitHistory()
     at: datetime = EPOCH
+    skips_builds: bool = False
 
 
 class EnvFileTemplate(Spec, frozen=True, kw_only=True):

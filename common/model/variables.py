@@ -68,11 +68,13 @@ class ServiceFootprint(Spec, frozen=True, kw_only=True):
     - `database_ports`: the target and the published port of each database on all addresses.
     - `data_mounts`: the volume's name or the host path of each writable mount, by target.
     - `backups`: the schedules, by volume name.
+    - `image`: the repository of its image, if it has data mounts.
     """
 
     database_ports: list[tuple[int, int]] = []
     data_mounts: dict[str, str] = {}
     backups: dict[str, str] = {}
+    image: str = ""
 
 
 class StackVariables(Object, frozen=True, kw_only=True):

@@ -132,6 +132,8 @@ class OwnDeployJson(TypedDict):
     History: CommitHistoryJson
     Checkout: str
     At: Timestamp
+    Files: list[str]
+    SkipsBuilds: bool
 
 
 class ForeignDeployJson(TypedDict):

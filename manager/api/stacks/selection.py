@@ -65,6 +65,8 @@ def _describe_own_deploy(deploy: ProjectDeploy) -> OwnDeployJson:
         "History": struct_json(deploy.history, CommitHistoryJson),
         "Checkout": deploy.project.checkout,
         "At": timestamp_json(deploy.at),
+        "Files": deploy.files,
+        "SkipsBuilds": deploy.skips_builds,
     }
 
 

@@ -14,13 +14,14 @@ from msgspec.structs import replace
 from common.compose.service_names import cluster_service_name
 from common.compose.variables import PROJECT_TEMPLATE
 from common.errors import Unavailable
-from common.model import Service, StackVariables
+from common.model import Service
 from common.one_off import ONE_OFF_LABEL
 from common.volume_retention import VolumeScope, deletes_attached_volumes
 from manager.stacks.checkouts.deployed_sources import describe_sources
 from manager.stacks.paths.checked_paths import CheckedPaths, read_checked_paths
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.strict import is_stack_strict
+from manager.stacks.variables.pending_record import can_create_record
 from manager.stacks.variables.variable_scope import find_scope_to_record, find_variables_record, record_variable_scope
 from manager.stacks.variables.variables import create_variables_record
 from manager.state.vault import Vault
@@ -114,11 +115,6 @@ def _list_unset_variables(view: StoreView, name: str, vault: Vault) -> list[str]
 def _keeps_data(stack: str, owner: str, scope: VolumeScope | None) -> bool:
     section, _, key = owner.partition(".")
     return section == "services" and not deletes_attached_volumes(cluster_service_name(stack, key), scope)
-
-
-def can_create_record(view: StoreView, name: str) -> bool:
-    """A name that differs only in case must not fail the removal."""
-    return not view.find(StackVariables, "name", name)
 
 
 def _find_sources_to_keep(view: StoreView, name: str, vault: Vault) -> SourcesByObject:

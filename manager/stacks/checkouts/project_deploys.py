@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument
 from common.model import Deployment, Revision, Service, Stack
-from common.model.stack import FAILED, CommitHistory, ProjectDeploy, ProjectIdentity
+from common.model.stack import FAILED, CommandFiles, CommitHistory, ProjectDeploy, ProjectIdentity
 from common.text.commits import MAX_SUBJECT_LENGTH
 from manager.stacks.revisions import find_stack
 from manager.stacks.selection.coverage import complete_command_files, find_services_by_key
@@ -84,12 +84,14 @@ def _describe_deploy(
         source=source and replace(source, subject=source.subject[:MAX_SUBJECT_LENGTH], uncommitted=False),
         history=history,
         at=view.now,
+        skips_builds=not deployment.build_inputs,
     )
 
 
 def _is_repeat(last: ProjectDeploy, latest: ProjectDeploy) -> bool:
-    """An unchanged deploy must write nothing."""
-    has_same_origin = replace(latest, at=last.at, services=last.services) == last
+    """An unchanged deploy must write nothing, unless it is the commit's first with builds."""
+    skips_builds = last.skips_builds and latest.skips_builds
+    has_same_origin = replace(latest, at=last.at, services=last.services, skips_builds=skips_builds) == last
     return has_same_origin and {*latest.services} <= {*last.services}
 
 
@@ -127,6 +129,15 @@ def list_own_deploys(view: StoreView, name: str, project: ProjectIdentity) -> li
     else:
         deploys = read_project_deploys(view, name)
     return [each for each in reversed(deploys) if is_same_project(each.project, project)]
+
+
+def list_dropped_services(view: StoreView, name: str, command: CommandFiles) -> set[str]:
+    """Return the services that the command's files were last deployed with, and no longer declare."""
+    deploys = (
+        each for each in list_own_deploys(view, name, command.project) if {*each.files} <= command.services.keys()
+    )
+    declared = {key for keys in command.services.values() for key in keys}
+    return {key for each in deploys for key in each.services} - declared
 
 
 def list_foreign_deploys(view: StoreView, name: str, project: ProjectIdentity) -> list[ProjectDeploy]:

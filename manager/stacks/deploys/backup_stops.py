@@ -10,8 +10,9 @@ from common.model import Deployment
 from common.specs.volume_names import matches_mount_source
 from common.specs.volume_placement import is_global
 from manager.stacks.deploys.empty_volumes import is_new_volume
-from manager.stacks.deploys.footprints import DeployedFootprints, find_service_specs, list_backup_schedules, list_mounts
+from manager.stacks.deploys.footprints import DeployedFootprints, list_backup_schedules, list_mounts
 from manager.stacks.plans.translate import PreparedDeployment
+from manager.stacks.selection.coverage import find_services_by_key
 from manager.state.backups.backup_targets import find_backup_target, is_backup_target_missing
 from manager.state.stack_policy import stack_policy
 from manager.store.base import StoreView
@@ -39,8 +40,8 @@ def find_unknown_target_stops(
 
 def find_ignored_backup_stops(view: StoreView, prepared: PreparedDeployment) -> dict[str, str]:
     """Return the stops by volume name. The receiving daemon has searched the targets (worker/api/projects/backups.py)."""
-    specs = find_service_specs(view, prepared.name).values()
-    mounted = {mount.source for spec in specs for mount in list_mounts(spec)}
+    services = find_services_by_key(view, prepared.name).values()
+    mounted = {mount.source for service in services for mount in list_mounts(service.spec)}
 
     stops = {}
     for source, schedule in _list_schedules(view, prepared).items():

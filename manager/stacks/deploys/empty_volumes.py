@@ -30,8 +30,15 @@ from common.project_paths import (
 )
 from common.projectfiles.deployed import REPLACES_KEY
 from common.specs.volume_placement import is_placeable_volume
-from manager.stacks.deploys.footprints import DeployedFootprints, find_service_specs, list_mounts, may_start_empty
+from manager.stacks.checkouts.project_deploys import list_dropped_services
+from manager.stacks.deploys.footprints import (
+    DeployedFootprints,
+    image_repository,
+    list_mounts,
+    may_start_empty,
+)
 from manager.stacks.plans.translate import PreparedDeployment
+from manager.stacks.selection.coverage import find_services_by_key
 from manager.stacks.services.renames import stack_services_by_id
 from manager.stacks.volumes.detached_volumes import Cause, Detachment
 from manager.state.lookup import node_name
@@ -89,9 +96,11 @@ class ReplacementFinder:
         self._stack = prepared.name
         self._project = prepared.deployment.project
 
-        staying = find_service_specs(planned, prepared.name)
-        before = find_service_specs(view, prepared.name)
-        self._removed = {key: spec for key, spec in before.items() if key not in staying}
+        staying = find_services_by_key(planned, prepared.name)
+        self._predecessors = [each for key, each in deployed.current.items() if key not in staying]
+        if deployed.removed and (files := prepared.deployment.files):
+            dropped = list_dropped_services(view, prepared.name, files)
+            self._predecessors += (each for key, each in deployed.removed.items() if key in dropped)
 
     def find(
         self, updated: Collection[str], started: Iterable[ServiceSpec], detachments: Iterable[Detachment] = ()
@@ -118,11 +127,9 @@ class ReplacementFinder:
                         yield Replacement(key, target, old, new)
 
     def _find_predecessor(self, spec: ServiceSpec) -> ServiceFootprint:
-        """Return the footprint of a service of the same image that this deploy removes."""
-        for key, before in self._removed.items():
-            if _image_repository(before) == _image_repository(spec):
-                return self._deployed.current[key]
-        return ServiceFootprint()
+        """Return the footprint of a service of the same image that this deploy removes, or would remove without an earlier `down`."""
+        image = image_repository(spec)
+        return next((each for each in self._predecessors if each.image == image), ServiceFootprint())
 
     def _find_replaced_anonymous_volumes(self, detachments: Iterable[Detachment]) -> Iterator[Replacement]:
         for each in detachments:
@@ -247,12 +254,6 @@ def _find_mounts_in_place(mounts: Mapping[str, Mount], target: str) -> list[Moun
     if around := [path for path in mounts if path_below(path, target)]:
         return [mounts[max(around, key=len)]]
     return [mount for path, mount in mounts.items() if path_below(target, path)]
-
-
-def _image_repository(spec: ServiceSpec) -> str:
-    container = spec.task_template.container_spec
-    directory, _, name = (container.image if container else "").partition("@")[0].rpartition("/")
-    return f"{directory}/{name.partition(':')[0]}"
 
 
 def _label(mount: Mount, name: str) -> str:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from common.compose.service_names import cluster_service_name, compose_service_key, display_service_name
+from common.compose.service_names import cluster_service_name, display_service_name
 from common.model import ContainerSpec, Deployment, ServiceSpec, StackVariables
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
 from common.model.variables import ServiceFootprint
@@ -21,15 +21,14 @@ from common.notation.backups import BACKUP_LABEL
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.database_ports import DatabasePort, find_database_ports
 from common.specs.volume_labels import REPROVISION_LABEL, mount_placement_labels
-from manager.stacks.checkouts.former_sources import can_create_record
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
 from manager.stacks.revisions import find_stack
+from manager.stacks.selection.coverage import find_services_by_key
 from manager.stacks.services.removed_services import MAX_REMOVED_SERVICES
-from manager.stacks.services.renames import stack_services_by_id
+from manager.stacks.variables.pending_record import with_updated_record
 from manager.stacks.variables.variable_scope import find_variables_record
-from manager.stacks.variables.variables import create_variables_record
 from manager.state.previews.previews import find_group_of_stack
-from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.store.base import Change, StoreView
 
 Footprints = dict[str, ServiceFootprint]  # by compose key
 
@@ -43,8 +42,8 @@ class DeployedFootprints(NamedTuple):
 
 
 def find_deployed_footprints(view: StoreView, prepared: PreparedDeployment) -> DeployedFootprints:
-    specs = find_service_specs(view, prepared.name)
-    current = {key: describe_footprint(spec) for key, spec in specs.items()}
+    services = find_services_by_key(view, prepared.name)
+    current = {key: describe_footprint(service.spec) for key, service in services.items()}
 
     record = find_variables_record(view, prepared.name)
     removed = _without_outdated(view, prepared.name, record.footprints if record else {})
@@ -57,12 +56,6 @@ def _without_outdated(view: StoreView, name: str, footprints: Footprints) -> Foo
     stack = find_stack(view, name)
     outdated = {each.name for each in stack.removed_services} if stack else set()
     return {key: each for key, each in footprints.items() if cluster_service_name(name, key) not in outdated}
-
-
-def find_service_specs(view: StoreView, stack: str) -> dict[str, ServiceSpec]:
-    """Return the specs of the stack's services, by compose key."""
-    specs = (service.spec for service in stack_services_by_id(view, stack).values())
-    return {compose_service_key(spec.name, spec.labels): spec for spec in specs}
 
 
 def _find_in_revision(view: StoreView, name: str, keys: Collection[str]) -> Footprints:
@@ -83,7 +76,14 @@ def describe_footprint(spec: ServiceSpec) -> ServiceFootprint:
         database_ports=[port.numbers for port in list_database_ports(spec)],
         data_mounts={posixpath.normpath(target): source for target, source in sources.items()},
         backups=dict(list_backup_schedules(spec)),
+        image=image_repository(spec) if sources else "",
     )
+
+
+def image_repository(spec: ServiceSpec) -> str:
+    container = spec.task_template.container_spec
+    directory, _, name = (container.image if container else "").partition("@")[0].rpartition("/")
+    return f"{directory}/{name.partition(':')[0]}"
 
 
 def list_mounts(spec: ServiceSpec) -> Sequence[Mount]:
@@ -115,22 +115,18 @@ def with_removed_footprints(
 
     With `forgets`, the records of those services are deleted instead, and all records if no service stays.
     """
-    pending = (change.object for change in changes if isinstance(change.object, StackVariables))
-    holder = next(pending, find_variables_record(view, stack))
-    previous = holder.footprints if holder else {}
-
-    specs = find_service_specs(view, stack)
-    leaving = {key: describe_footprint(spec) for key, spec in specs.items() if spec.name in removed}
-    footprints = {key: each for key, each in _without_outdated(view, stack, previous).items() if key not in specs}
-    if not forgets:
-        footprints |= {key: each for key, each in leaving.items() if each != ServiceFootprint()}
-    elif leaving.keys() == specs.keys():
-        footprints = {}
-
-    footprints = dict([*footprints.items()][-MAX_REMOVED_SERVICES:])
-    if footprints == previous or find_group_of_stack(view, stack):
+    if find_group_of_stack(view, stack):
         return changes
-    if holder is None and not can_create_record(view, stack):
-        return changes
-    holder = replace(holder or create_variables_record(view, stack), footprints=footprints)
-    return [DeleteObject(holder) if holder.is_empty else PutObject(holder)]
+    services = find_services_by_key(view, stack)
+    leaving = {key: describe_footprint(each.spec) for key, each in services.items() if each.spec.name in removed}
+
+    def update(record: StackVariables) -> StackVariables:
+        previous = _without_outdated(view, stack, record.footprints)
+        footprints = {key: each for key, each in previous.items() if key not in services}
+        if not forgets:
+            footprints |= {key: each for key, each in leaving.items() if each != ServiceFootprint()}
+        elif leaving.keys() == services.keys():
+            footprints = {}
+        return replace(record, footprints=dict([*footprints.items()][-MAX_REMOVED_SERVICES:]))
+
+    return with_updated_record(view, stack, changes, update)

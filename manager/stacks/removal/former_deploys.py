@@ -7,14 +7,12 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import replace
 
 from common.model import StackVariables
-from manager.stacks.checkouts.former_sources import can_create_record
 from manager.stacks.checkouts.project_deploys import find_deploys_to_keep
 from manager.stacks.checkouts.unfetched_files import read_unfetched_files
 from manager.stacks.paths.checked_paths import read_checked_paths
 from manager.stacks.selection.coverage import find_services_by_key
-from manager.stacks.variables.variable_scope import find_variables_record
-from manager.stacks.variables.variables import create_variables_record
-from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.stacks.variables.pending_record import with_updated_record
+from manager.store.base import Change, StoreView
 
 
 def with_former_deploys(
@@ -26,16 +24,10 @@ def with_former_deploys(
     deploys = [] if removes_volumes else find_deploys_to_keep(view, stack)
     unfetched = {} if removes_volumes else read_unfetched_files(view, stack)
 
-    stored = find_variables_record(view, stack)
-    holder = next((change.object for change in changes if isinstance(change.object, StackVariables)), stored)
-    if holder is None:
-        if not (deploys or any(unfetched.values())) or not can_create_record(view, stack):
-            return changes
-        holder = create_variables_record(view, stack)
+    def update(record: StackVariables) -> StackVariables:
+        updated = replace(record, former_deploys=deploys, unfetched_files=unfetched)
+        if deploys:  # without this record, the volume of a path would prove that its upload was accepted
+            updated = replace(updated, checked_paths=read_checked_paths(view, stack))
+        return updated
 
-    updated = replace(holder, former_deploys=deploys, unfetched_files=unfetched)
-    if deploys:  # without this record, the volume of a path would prove that its upload was accepted
-        updated = replace(updated, checked_paths=read_checked_paths(view, stack))
-    if updated == holder:
-        return changes
-    return [DeleteObject(updated) if updated.is_empty else PutObject(updated)]
+    return with_updated_record(view, stack, changes, update)

@@ -12,29 +12,24 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import runtime_policy
 from common.model import ContainerSpec, Node, Service, StackVariables, Task
 from common.model.stack import RemovedService
-from manager.stacks.checkouts.former_sources import can_create_record
 from manager.stacks.services.removed_services import MAX_REMOVED_SERVICES, list_volume_creators
 from manager.stacks.services.renames import stack_services_by_id
-from manager.stacks.variables.variable_scope import find_variables_record
-from manager.stacks.variables.variables import create_variables_record
+from manager.stacks.variables.pending_record import with_updated_record
 from manager.state.volumes.removed_services import find_removed_services
 from manager.state.volumes.slot_pins import current_volumes
-from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.store.base import Change, StoreView
 
 
 def with_unselected_services(
     view: StoreView, stack: str, changes: Sequence[Change], removed: Collection[str], selected: Collection[str] | None
 ) -> Sequence[Change]:
     """Add the record to `changes`, which affect only the stack's variables. Names are full names, and None selects all."""
-    pending = (change.object for change in changes if isinstance(change.object, StackVariables))
-    holder = next(pending, find_variables_record(view, stack))
-    previous = holder.removed_services if holder else []
-    records = [] if selected is None else _list_records(view, stack, previous, removed, selected)
-    if records == previous or (holder is None and not can_create_record(view, stack)):
-        return changes
 
-    holder = replace(holder or create_variables_record(view, stack), removed_services=records)
-    return [DeleteObject(holder) if holder.is_empty else PutObject(holder)]
+    def update(record: StackVariables) -> StackVariables:
+        records = [] if selected is None else _list_records(view, stack, record.removed_services, removed, selected)
+        return replace(record, removed_services=records)
+
+    return with_updated_record(view, stack, changes, update)
 
 
 def _list_records(

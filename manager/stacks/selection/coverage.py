@@ -21,12 +21,12 @@ from common.compose.service_names import compose_service_key, project_service_ke
 from common.errors import InvalidArgument
 from common.model import Service, Stack
 from common.model.stack import CommandFiles
-from common.one_off import ONE_OFF_LABEL
 from common.service_selection import FOLLOWED_DIRECTORY, derive_project_id
 from common.text.git_addresses import normalize_remote
 from manager.stacks.revisions import find_stack
 from manager.stacks.selection.file_sets import MAX_FILE_SETS_SIZE, split_file_sets
 from manager.stacks.selection.sources import read_file_sets
+from manager.stacks.services.renames import stack_services_by_id
 from manager.state.lookup import summarize_names
 from manager.state.stacks.ended_jobs import is_ended_job
 from manager.state.vault import Vault
@@ -87,7 +87,7 @@ def find_needed_services(view: StoreView, name: str, others: Collection[str]) ->
 
 def find_services_by_key(view: StoreView, name: str) -> Mapping[str, Service]:
     """Omit one-off jobs."""
-    services = (service for service in _list_services(view, name) if ONE_OFF_LABEL not in service.spec.labels)
+    services = stack_services_by_id(view, name).values()
     return {compose_service_key(service.spec.name, service.spec.labels): service for service in services}
 
 

@@ -72,7 +72,22 @@ def test_rename_after_a_removal_stops(shop: Checkout, removal: str) -> None:
     assert HARM in shop.shoal("up -d", code=1)
 
 
-def test_renamed_service_of_the_same_image_stops(shop: Checkout) -> None:
+def test_service_that_was_deleted_earlier_or_is_in_another_file_is_not_renamed(shop: Checkout) -> None:
+    shop.shoal("down")
+    other = "name: shop\nservices: {stats: {image: db, volumes: ['stats:/db/data']}}\nvolumes: {stats: {}}"
+    shop.write({"stats.yaml": other})
+    assert HARM not in shop.shoal("plan -f stats.yaml", code=2)
+
+    shop.write({"compose.yaml": "services: {web: {image: app}}"})
+    shop.shoal("up --wait")
+    write(shop, "'pgdata:/db/data'", "pgdata: {}", service="postgres")
+    assert HARM not in shop.shoal("up -d")
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_renamed_service_of_the_same_image_stops(shop: Checkout, is_down: bool) -> None:
+    if is_down:
+        shop.shoal("down")
     write(shop, "'pgdata:/db/data'", "pgdata: {}", service="postgres", image="db:2")
     assert HARM in shop.shoal("up -d", code=1)
     write(shop, "'pgdata:/db/data'", "pgdata: {}", service="postgres", image="other")
@@ -178,3 +193,16 @@ def test_command_that_would_create_the_new_volume_first_stops(shop: Checkout, co
 def test_command_that_does_not_create_the_new_volume_passes(shop: Checkout, command: str) -> None:
     write_sharers(shop, "pgdata")
     assert HARM not in shop.shoal(command)
+
+
+def test_removal_of_two_nodes_counts_neither_as_a_copy(laptop: Checkout) -> None:
+    laptop.shoal("service create -d --name db --mount source=data,target=/data db")
+    world = laptop.cluster.world
+    nodes = [*world.view.all(Node)][-2:]
+    for node in nodes:
+        world.commit(PutObject(replace(node, description=replace(node.description, volumes=["data"]))))
+
+    first, second = (node.id for node in nodes)
+    assert laptop.cluster.get(f"/shoal/v1/cluster/node-data/{first}?remove=unknown")["Warnings"] == []
+    assert "volume data exists only on" in laptop.shoal(f"node rm -f {first} {second}", code=1)
+    assert world.view.get(Node, first)
