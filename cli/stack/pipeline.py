@@ -83,14 +83,19 @@ class Deploy:
             raise
         return self._findings
 
-    def confirm(self, find_more: Callable[[], list[Finding]] = list) -> None:
-        """Check, and ask at most once. `find_more` adds the command's own findings, unless the checks have found an error."""
+    def confirm(self, find_more: Callable[[], list[Finding]] = list, *, precedes_changes: bool = False) -> None:
+        """Check, and ask at most once. `find_more` adds the command's own findings, unless the checks have found an error.
+
+        With `precedes_changes`, the command makes other changes before it commits, so the managers' stops cannot wait for that.
+        """
         if self._is_preview and self._stack.sent_project:  # its conflicts come before any registration or build
             self._sender.plan(self._images.predict(), resolves_images=False)
         findings = self.check()
         self.confirmation.raise_errors(findings)
         findings = [*findings, *find_more()]
-        self.confirmation.confirm([*findings, *self._predict_stops(findings)])
+        if precedes_changes or self._is_commit_delayed(findings):
+            findings += self.fetch_stops()
+        self.confirmation.confirm(findings)
 
     def build_and_commit(self, fields: Mapping[str, Any] | None = None) -> Plan:
         """Call it after `confirm`. `fields` are added to the Deployment."""
@@ -123,8 +128,8 @@ class Deploy:
         """Return the managers' stops, from a dry run."""
         return [Finding(stop, Severity.STOP) for stop in self._sender.predict_stops(self._images.predict())]
 
-    def is_behind_service(self, service: str) -> bool:
-        return is_behind_service(self._checkout, self._stack, service)
+    def is_behind_service(self, service: str, has_build_of_commit: bool) -> bool:
+        return is_behind_service(self._checkout, self._stack, service, has_build_of_commit=has_build_of_commit)
 
     def plan(self, *, resolves_images: bool = True) -> Plan:
         """Check, and return the plan without building or changing anything."""
@@ -162,13 +167,11 @@ class Deploy:
         self._stack = self._read_stack()
         self.confirmation.confirm(self.check())
 
-    def _predict_stops(self, findings: list[Finding]) -> list[Finding]:
-        """A dry run finds the managers' stops. If no question, build or upload precedes it, the commit does that instead."""
+    def _is_commit_delayed(self, findings: list[Finding]) -> bool:
+        """Return whether a question, a build or an upload comes first. Otherwise, the commit finds the managers' stops."""
         paths = self._stack.path_plan
         has_uploads = paths is not None and any(delivery.needs_upload for delivery in paths.deliveries)
-        if not (self.confirmation.needs_consent(findings) or self._images.has_pending_builds or has_uploads):
-            return []
-        return self.fetch_stops()
+        return self.confirmation.needs_consent(findings) or self._images.has_pending_builds or has_uploads
 
     def _commit(self, images: ProjectImages, fields: Mapping[str, Any]) -> Plan:
         self._record_directory()

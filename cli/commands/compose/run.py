@@ -31,7 +31,7 @@ from cli.stack.confirm.confirmation import list_notes
 from cli.stack.current import load_current_project
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
-from cli.stack.run.container_name import free_container_name
+from cli.stack.run.container_name import find_earlier_job, free_container_name
 from cli.stack.run.dependencies import Dependencies
 from cli.stack.run.files import CopiedPath, OneOffFiles
 from cli.stack.run.mounts import RunMounts
@@ -130,8 +130,6 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     announce_remote_target(session, "Stack", project.name)
     [name] = project.options.services
     project = project._replace(keeps_deployed_files=True, is_confirmed=flags.yes)
-    if flags.container_name:
-        free_container_name(session.client, flags.container_name)
     one_off = _with_overrides(project, name, flags, streams)
     if flags.pull:  # not for the dependencies, which a different policy would restart
         one_off = override_pull_policy(one_off, _effective_pull_policy(node, flags.pull))
@@ -162,19 +160,22 @@ def _deploy(node: DeployTargetNode, project: ComposeProject, one_off: ComposePro
     }
     images = MissingImagePlan(node, project, rebuild=flags.build, as_run=one_off._replace(only=project.only))
     command = Deploy(node, one_off, images, CommitOptions(one_off=options), mode=DeployMode.ONE_OFF)
+    earlier_job = find_earlier_job(node.client, flags.container_name) if flags.container_name else ""
+    names = [name for name in project.only if name not in one_off.only]
+    dependencies = Dependencies(node, project._replace(only=names), images, command.confirmation) if names else None
     stale: list[Finding] = []
 
-    def check_image() -> list[Finding]:
+    def find_more() -> list[Finding]:
+        findings = dependencies.check() if dependencies else []
         if not flags.build:
             stale.extend(check_stale_image(node, one_off, images.reused_images, command.is_behind_service))
-        return stale
+        return [*findings, *stale]
 
-    if names := [name for name in project.only if name not in one_off.only]:
-        dependencies = Dependencies(node, project._replace(only=names), images, command.confirmation)
-        command.confirm(lambda: [*dependencies.check(), *check_image()])
+    command.confirm(find_more, precedes_changes=bool(earlier_job or dependencies))
+    if earlier_job:
+        free_container_name(node.client, flags.container_name, earlier_job)
+    if dependencies:
         dependencies.start()
-    else:
-        command.confirm(check_image)
     return with_notes(command.build_and_commit(), list_notes(stale))
 
 

@@ -98,7 +98,12 @@ class ChangedImagePlan(ImagePlan):
         return any(state.needs_build for state in self._selection.states.values())
 
     def find_unfetched(self) -> dict[str, UnfetchedFiles]:
-        return {} if self._flags.no_build else self._selection.find_unfetched()
+        selection = self._selection
+        if self._flags.no_build:
+            names = selection.find_new_own_builds(self._prebuilt)
+        else:
+            names = [name for name, state in selection.states.items() if state is not _ImageState.UNCHANGED]
+        return selection.inputs.find_unfetched(names)
 
     def predict(self) -> dict[str, tuple[str, str]]:
         if self._flags.no_build:
@@ -197,8 +202,10 @@ class _ImageSelection:
         build = self._records.find_unchanged_build(name)
         return build if build and self._can_skip_build(name, build.inputs) else None
 
-    def find_unfetched(self) -> dict[str, UnfetchedFiles]:
-        return self.inputs.find_unfetched(name for name, state in self.states.items() if state.needs_build)
+    def find_new_own_builds(self, images: Mapping[str, tuple[str, str]]) -> list[str]:
+        """Return the services that would get another image, which was built from this checkout's files."""
+        new = {name: digest for name, (_, digest) in images.items() if digest != self._find_deployed(name).digest}
+        return [name for name, digest in new.items() if self._records.is_built_from_these_files(name, digest)]
 
     def find_services(self, state: _ImageState) -> list[str]:
         return [name for name in self.states if self.states[name] is state]

@@ -31,7 +31,7 @@ class ImagePlan:
         return False
 
     def find_unfetched(self) -> Mapping[str, UnfetchedFiles]:
-        """Return the files that the pending builds would lack, by service."""
+        """Return the files that the new images would lack, by service."""
         return {}
 
     def predict(self) -> Mapping[str, Image]:

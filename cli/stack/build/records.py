@@ -126,14 +126,25 @@ class BuildRecords:
 
     def is_built_from_other_files(self, name: str, digest: str) -> bool:
         """Return whether the image's build is on record, and no record matches this checkout."""
-        response = self._fetch(target_image_name(self._node, self._project, name)) if self._node.registry else None
-        builds = [*response["Builds"], *response["DeployedBuilds"]] if response else []
-        matches = [self._has_same_files(name, build) for build in builds if build["Digest"] == digest]
+        matches = [self._has_same_files(name, build) for build in self._list_builds(name, digest)]
 
         deployed = (read_deployed_image(revision, name) for revision in self._revisions)
         inputs = {each.build_inputs for each in deployed if each.digest == digest and each.build_inputs}
         matches += (self._inputs.matches(name, record) for record in inputs)
         return bool(matches) and not any(matches)
+
+    def is_built_from_these_files(self, name: str, digest: str) -> bool:
+        return any(self._has_same_files(name, build) for build in self._list_builds(name, digest))
+
+    def is_built_from_commit(self, name: str, digest: str) -> bool:
+        """Return whether any checkout of this commit has built the image ahead of a deploy."""
+        commit = self._inputs.commit
+        return bool(commit) and any(build["Commit"] == commit for build in self._list_builds(name, digest))
+
+    def _list_builds(self, name: str, digest: str) -> list[ImageBuildJson]:
+        response = self._fetch(target_image_name(self._node, self._project, name)) if self._node.registry else None
+        builds = [*response["Builds"], *response["DeployedBuilds"]] if response else []
+        return [build for build in builds if build["Digest"] == digest]
 
     def _fetch(self, image: str) -> ImageBuildsJson | None:
         try:

@@ -1,13 +1,19 @@
-"""Finds the secrets and configs that a deploy would replace with another checkout's uncommitted files."""
+"""Finds the secrets and configs that a deploy would replace with a checkout's uncommitted files.
+
+Such a file cannot replace what another directory deployed, and a blank one cannot replace any secret. A config is code, like a compose
+file, unless it is kept out of Git.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.files import VersionedFile
 from cli.stack.checkout.origin import is_from_other_directory, list_own_directories
 from cli.stack.checkout.secret_files import list_secret_files
-from cli.stack.checkout.sources import read_former_edits
+from cli.stack.checkout.sources import Source, read_deployed_sources, read_former_edits
 from cli.stack.checkout.value_files import CONTENT
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.deployed.stack import DeployedStack
@@ -27,14 +33,31 @@ def check_local_secrets(checkout: Checkout, stack: DeployedStack) -> list[Findin
     lines = []
     for key, path in files.items():
         file = checkout.files.at(path)
-        is_edited_config = key.startswith("configs.") and file.is_tracked  # it is code, like a compose file
-        if key in replaced and not is_edited_config and not file.is_committed:
+        is_secret = key.startswith("secrets.")
+        is_blank = is_secret and _is_blank(file) and _replaces_content(checkout, stack, key)
+        if not (is_blank or key in replaced) or file.is_committed:
+            continue
+        if is_blank:
+            lines.append(f"The blank file {file.name} would replace {key}.")
+        elif is_secret or file.is_absent_from_commit:
             lines.append(f"The uncommitted file {file.name} would replace {key}, which another checkout deployed.")
     if not lines:
         return []
 
-    remedy = "Copy the deployed content from that checkout."
+    remedy = "Copy the deployed content into this checkout."
     return [Finding("\n".join([*lines, remedy]), Severity.STOP, remedy=remedy)]
+
+
+def _is_blank(file: VersionedFile) -> bool:
+    """A CI job writes such a file from a secret that does not exist."""
+    content = file.read()
+    return content is not None and not content.strip()
+
+
+def _replaces_content(checkout: Checkout, stack: DeployedStack, key: str) -> bool:
+    """Return whether the secret is deployed with other content, or was before `shoal down`."""
+    former = read_deployed_sources(checkout.project.compose.variables.stored.former)
+    return key in _find_changed_contents(stack) or key in _find_changed_former_contents(checkout, former)
 
 
 def _find_replaced_contents(checkout: Checkout, stack: DeployedStack) -> set[str]:
@@ -46,8 +69,11 @@ def _find_replaced_contents(checkout: Checkout, stack: DeployedStack) -> set[str
     if replaced:
         replaced &= _find_changed_contents(stack)
 
-    former = read_former_edits(checkout)
-    return replaced | {
+    return replaced | _find_changed_former_contents(checkout, read_former_edits(checkout))
+
+
+def _find_changed_former_contents(checkout: Checkout, former: Mapping[str, Sequence[Source]]) -> set[str]:
+    return {
         read.setting.owner
         for read in (checkout.reads.find_all() if former else ())
         for source in former.get(read.setting.owner, ())

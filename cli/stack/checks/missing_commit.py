@@ -44,18 +44,29 @@ def check_missing_commit(checkout: Checkout, stack: DeployedStack) -> list[Findi
     )
     if orphans:
         text += f" and remove {', '.join(orphans)}"
-    text += ". Run `git pull` first. To return to an earlier release, use `shoal rollback`."
+    text += f". {_advise_update(checkout, deploy)} To return to an earlier release, use `shoal rollback`."
     return [Finding(escape_control_chars(text), Severity.STOP)]
 
 
-def is_behind_service(checkout: Checkout, stack: DeployedStack, service: str) -> bool:
-    """Return whether the checkout has no newer code: it is a clean one of the commit that deployed the service, or older."""
+def _advise_update(checkout: Checkout, deploy: OwnDeployJson) -> str:
+    if _is_on_same_branch(checkout, deploy):
+        return "Run `git pull` first."
+    branch = deploy["History"]["Branches"][0]
+    return f"Merge branch {branch} first. If it was squashed or rebased into this one, nothing is undone."
+
+
+def is_behind_service(checkout: Checkout, stack: DeployedStack, service: str, *, has_build_of_commit: bool) -> bool:
+    """Return whether the checkout has no newer code: it is a clean one of the commit that deployed the service, or older.
+
+    A deploy without builds can keep an earlier commit's image. It counts only if the image is on record as a build of its commit.
+    """
     deploy = next(iter(_list_last_deploys(stack, [service])), None)
     head = checkout.head
     if deploy is None:
         return False
     if deploy["Commit"] == checkout.commit:
-        return checkout.source is not None and not checkout.source["Uncommitted"]
+        is_clean = checkout.source is not None and not checkout.source["Uncommitted"]
+        return is_clean and (has_build_of_commit or not deploy["SkipsBuilds"])
     if head.includes(deploy["Commit"]):
         return False
     return head.is_ancestor_of(deploy["Commit"], deploy["History"]) or head.is_older_than(deploy["History"])
@@ -86,6 +97,11 @@ def _would_undo(checkout: Checkout, deploy: OwnDeployJson) -> bool:
 def _is_amended(checkout: Checkout, deploy: OwnDeployJson) -> bool:
     if not checkout.identity.matches(deploy["Checkout"]) or checkout.head.is_older_than(deploy["History"]):
         return False
+    return _is_on_same_branch(checkout, deploy)
+
+
+def _is_on_same_branch(checkout: Checkout, deploy: OwnDeployJson) -> bool:
+    """An unknown branch counts as the same."""
     deployed = {*deploy["History"]["Branches"]}
     current = checkout.head.history["Branches"]
     return not deployed or not current or not deployed.isdisjoint(current)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checks.client_mounts import check_bind_mounts
+from cli.stack.checks.dropped_files import check_dropped_files
 from cli.stack.checks.finding import Finding
 from cli.stack.checks.first_deploy_variables import check_defaulted_variables
 from cli.stack.checks.guard.check import check_settings
@@ -49,6 +50,7 @@ class Check(NamedTuple):
 CHECKS = (
     Check(check_takeover, DeployMode.UP | DeployMode.WATCH_START, in_previews=True, in_development=False),
     Check(check_settings, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
+    Check(check_dropped_files, DeployMode.UP | DeployMode.WATCH_START),
     Check(check_override_file, DeployMode.UP | DeployMode.WATCH_START | DeployMode.ONE_OFF),
     Check(check_split_variables, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
     Check(check_missing_commit, DeployMode.UP | DeployMode.WATCH_START, in_development=False),

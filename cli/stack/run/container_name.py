@@ -16,21 +16,33 @@ REMOVAL_TIMEOUT = 15.0  # seconds
 _POLL_INTERVAL = 0.2  # seconds
 
 
-def free_container_name(client: DaemonClient, name: str) -> None:
-    """Remove an earlier command of this name that remains only for its logs.
+def find_earlier_job(client: DaemonClient, name: str) -> str:
+    """Return the ID of an earlier command of this name that remains only for its logs, or "".
 
     Raises CliError if another container has the name. A node would start the command anyway, under its task name.
     """
     container = _find_container(client, name)
-    if container and _remains_for_logs(container):
-        with suppress(ApiError):  # the name then stays in use, unless the job is already removed
-            client.delete(object_path("services", container["Labels"][SERVICE_ID_LABEL]))
-        deadline = client.clock.monotonic() + REMOVAL_TIMEOUT
-        while container and client.clock.monotonic() < deadline:
-            client.clock.sleep(_POLL_INTERVAL)
-            container = _find_container(client, name)
-    if container:
-        raise CliError(f'the container name "{name}" is already in use: remove that container or choose another name')
+    if container is None:
+        return ""
+    if not _remains_for_logs(container):
+        raise _name_in_use_error(name)
+    return str(container["Labels"][SERVICE_ID_LABEL])
+
+
+def free_container_name(client: DaemonClient, name: str, job: str) -> None:
+    """Remove the result of `find_earlier_job`. Raises CliError if its container stays."""
+    with suppress(ApiError):  # the name then stays in use, unless the job is already removed
+        client.delete(object_path("services", job))
+
+    deadline = client.clock.monotonic() + REMOVAL_TIMEOUT
+    while _find_container(client, name):
+        if client.clock.monotonic() >= deadline:
+            raise _name_in_use_error(name)
+        client.clock.sleep(_POLL_INTERVAL)
+
+
+def _name_in_use_error(name: str) -> CliError:
+    return CliError(f'the container name "{name}" is already in use: remove that container or choose another name')
 
 
 def _find_container(client: DaemonClient, name: str) -> dict[str, Any] | None:

@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
 
 def check_stale_image(
-    node: DeployTargetNode, project: ComposeProject, reused: Mapping[str, Image], is_behind: Callable[[str], bool]
+    node: DeployTargetNode, project: ComposeProject, reused: Mapping[str, Image], is_behind: Callable[[str, bool], bool]
 ) -> list[Finding]:
-    """Check the only selected service. `is_behind` reports whether the checkout has no newer code than a deployed service."""
+    """Check the only selected service. `is_behind` is `Deploy.is_behind_service`."""
     [name] = project.only
     builder = find_image_building_services(project).get(name, name)
     builds = plan_builds(project)
@@ -37,9 +37,9 @@ def check_stale_image(
 
     revisions = fetch_revisions(node.client, project.name)
     deployed = read_deployed_image(revisions[-1], builder) if revisions else DeployedImage()
+    records = BuildRecords(node, project, BuildInputs(project, builds), revisions)
     if name in reused:
         _, digest = reused[name]
-        records = BuildRecords(node, project, BuildInputs(project, builds), revisions)
         is_stale = bool(digest) and records.is_built_from_other_files(builder, digest)
     else:
         digest = deployed.digest
@@ -49,7 +49,8 @@ def check_stale_image(
     if not is_stale:
         return []
 
-    if node.is_development or _is_rolled_back_to(revisions, builder, digest) or is_behind(builder):
+    is_exempt = node.is_development or _is_rolled_back_to(revisions, builder, digest)
+    if is_exempt or is_behind(builder, records.is_built_from_commit(builder, digest)):
         text = f"this checkout differs from the image that {name} runs: pass --build to run the checkout's code"
         return [Finding(text, Severity.NOTE)]
     text = (

@@ -25,6 +25,13 @@ def name_fewer_files(team: Team) -> None:
     team.deploy(compose() | {"production.yaml": ROUTE}, flags="-f production.yaml")
 
 
+def name_fewer_files_after_down(team: Team) -> None:
+    team.up += " -f compose.yaml"
+    files = compose("volumes: ['data:/data']", "volumes: {data: {}}")
+    team.deploy(files | {"production.yaml": ROUTE}, flags="-f production.yaml")
+    team.laptop.shoal("down -p shop")
+
+
 def replace_files(team: Team, text: str) -> None:
     team.drop_flags("-f compose.yaml")
     if text.startswith("-f"):
@@ -193,16 +200,15 @@ ENV_FILE_OPTION_REMEDIES = [
     accept("sample"),
 ]
 
+FEWER_FILES_REMEDIES = [
+    Remedy("-f", replace_files, HOSTNAME),
+    Remedy("shoal env set", replace_files, HOSTNAME),
+    accept(lacks=HOSTNAME),
+]
+
 SETTING_STOPS = [
-    Stop(
-        name_fewer_files,
-        "the stack would lose",
-        [
-            Remedy("-f", replace_files, HOSTNAME),
-            Remedy("shoal env set", replace_files, HOSTNAME),
-            accept(lacks=HOSTNAME),
-        ],
-    ),
+    Stop(name_fewer_files, "the stack would lose", FEWER_FILES_REMEDIES),
+    Stop(name_fewer_files_after_down, "the stack would lose", FEWER_FILES_REMEDIES),
     Stop(
         deploy_override_file_first,
         "which often holds development settings",

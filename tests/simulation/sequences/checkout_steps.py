@@ -50,6 +50,8 @@ class CheckoutSteps:
 
         if laptop == "local":
             self._rotate_secret_file()
+        else:
+            user.do_up()  # after a rollback to another directory's deploy, a new secret would need --yes
 
         shutil.rmtree(user.directory / ".git")  # the other steps would spend most of their time in git
         for name in (".gitignore", *ENV_FILES.values()):

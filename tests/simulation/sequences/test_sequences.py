@@ -104,6 +104,7 @@ SEQUENCES = {
     "uncommitted edits": "uncommitted env; uncommitted secret; rollback; heal",
     "overlapping deploys": "edit build yes; overlap commit; edit build no; edit uploads path; overlap edit",
     "renamed checkout": "rename-checkout host; rename-checkout directory; rollback; heal",
+    "edits after a colleague's deploy": "checkouts none colleague 1; rollback; edit config next; edit secret next; up",
     "other checkouts": "checkouts local clone 1; checkouts imported colleague 2; checkouts imported followed 3",
     "project files while a migration is retried": f"edit job yes; edit uploads path; up; {FAILED_MIGRATION}; heal",
     "start while a dependency restarts": "up; stop migrate; crash db; start migrate",

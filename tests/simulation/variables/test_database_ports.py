@@ -77,6 +77,30 @@ def test_one_off_command_stops_before_it_publishes(laptop: Checkout, flag: str) 
     assert HARM in laptop.shoal(f"compose run --detach --yes {flag} db")
 
 
+def test_stopped_one_off_command_starts_no_dependency(laptop: Checkout) -> None:
+    services = "web: {image: app}, db: {image: db, ports: ['5432:5432'], depends_on: [web]}"
+    laptop.write({"compose.yaml": f"services: {{{services}}}"})
+    assert laptop.shoal("compose run --detach --service-ports db", code=1).count(HARM) == 1
+    assert laptop.cluster.get("/services") == []
+
+
+def test_stopped_one_off_command_keeps_the_earlier_job_of_its_name(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    publish(laptop, "'5432:5432'")
+    laptop.shoal("compose run --detach db")
+    [job] = laptop.cluster.get("/services")
+    monkeypatch.setattr(
+        "cli.commands.compose.run.find_earlier_job", lambda *_: job["ID"]
+    )  # no containers are simulated
+
+    command = "compose run --detach --name shell --service-ports"
+    assert HARM in laptop.shoal(f"{command} db", code=1)
+    assert [each["ID"] for each in laptop.cluster.get("/services")] == [job["ID"]]
+    laptop.shoal(f"{command} --yes db")
+    assert job["ID"] not in [each["ID"] for each in laptop.cluster.get("/services")]
+
+
 @pytest.mark.parametrize("removal", ["down", "down db", "compose rm -fs db", "service rm shop_db"])
 def test_port_stays_deployed_after_a_removal(laptop: Checkout, removal: str) -> None:
     publish(laptop, "'5432:5432'")

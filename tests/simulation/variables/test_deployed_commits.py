@@ -136,6 +136,17 @@ def test_newer_commit_of_a_stale_clone_or_another_branch_stops(remote: Remote) -
     assert UNDO in remote.clone().shoal(UP, 1)
 
 
+def test_stop_for_another_branch_names_it(remote: Remote) -> None:
+    main = remote.clone()
+    remote.repository.git("checkout", "-b", "feature")
+    remote.release("feature")
+    remote.clone().deploy_quietly()
+
+    output = main.shoal(UP, 1)
+    assert "Merge branch feature first. If it was squashed" in output
+    assert "git pull" not in output
+
+
 def test_older_commit_that_changes_nothing_passes(remote: Remote) -> None:
     older = remote.clone()
     remote.commit({"README": "text"})
@@ -306,6 +317,25 @@ def test_only_a_new_pointer_stops_a_build(laptop: Checkout, clone: Checkout) -> 
     assert "LFS pointers: logo." in clone.shoal(UP, 1)
 
 
+@pytest.mark.parametrize(("is_development", "flag"), [(False, ""), (False, "--no-build"), (True, "")])
+def test_pointer_stops_the_deploy_of_an_earlier_build(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, is_development: bool, flag: str
+) -> None:
+    monkeypatch.setattr(DeployTargetNode, "is_development", is_development)
+    write_build(laptop, 1, logo=POINTER)
+    laptop.shoal("compose build")
+    assert "LFS pointers: logo." in laptop.shoal(f"{UP} {flag}", 1)
+    laptop.shoal(f"{UP} {flag} --yes")
+    assert "LFS" not in laptop.shoal(f"{UP} {flag}")
+
+
+def test_deploy_job_needs_no_files_of_the_build_job(laptop: Checkout, clone: Checkout) -> None:
+    write_build(laptop, 1, logo="picture")
+    laptop.shoal("compose build")
+    write_build(clone, 1, logo=POINTER)
+    assert "LFS" not in clone.shoal(f"{UP} --no-build")
+
+
 def test_build_without_a_record_may_have_had_the_pointer(laptop: Checkout) -> None:
     write_build(laptop, 1, fixture=POINTER)
     laptop.shoal(f"{UP} --yes")
@@ -358,6 +388,23 @@ def test_run_from_a_clean_clone_of_the_deployed_commit_passes(remote: Remote) ->
     laptop.git("add", ".")
     laptop.git("commit", "-m", "migration")
     assert "lacks this checkout's changes" in laptop.shoal("compose run --detach web", 1)
+
+
+@pytest.mark.parametrize("command", ["", "compose build", UP])
+def test_run_after_a_deploy_without_builds_needs_a_build_of_the_commit(remote: Remote, command: str) -> None:
+    dockerfile = "FROM scratch\nCOPY . /\nLABEL image={}\n"
+    compose = "name: shop\nservices: {web: {build: .}}"
+    remote.commit({"compose.yaml": compose, "Dockerfile": dockerfile.format(1), ".gitignore": "bundle.js"})
+    remote.clone().shoal("up --wait")
+
+    remote.commit({"Dockerfile": dockerfile.format(2)})
+    job = remote.clone()
+    job.write({"bundle.js": "built by the job"})
+    if command:
+        job.shoal(command)
+    job.shoal("up --wait --no-build")
+    output = remote.clone().shoal("compose run --detach web", 0 if command else 1)
+    assert ("lacks this checkout's changes" in output) == (not command)
 
 
 def test_only_a_new_pointer_stops_a_mount(laptop: Checkout) -> None:

@@ -197,6 +197,78 @@ def test_checkout_can_edit_a_tracked_config(pipeline: Pipeline) -> None:
     expect_pass(pipeline.start_job({"site": "edited"}))
 
 
+@pytest.mark.parametrize("is_down", [False, True])
+def test_blank_file_cannot_replace_a_secret(pipeline: Pipeline, is_down: bool) -> None:
+    pipeline.commit("secrets: [key]", rest="secrets: {key: {file: key}}")
+    job = pipeline.start_job({"key": "\n"})
+    expect_pass(job)
+    job.write({"key": "hunter2"})
+    expect_pass(job)
+    if is_down:
+        job.shoal("down")
+
+    job.write({"key": "\n"})
+    expect_stop(job, "The blank file key would replace secrets.key")
+    job.shoal(f"{UP} --yes")
+    expect_pass(job)
+
+
+def test_config_outside_git_is_code_but_an_untracked_one_is_not(pipeline: Pipeline, clone: Checkout) -> None:
+    pipeline.commit("configs: [site]", rest="configs: {site: {file: site}}")
+    job = pipeline.start_job({"site": "first"})
+    expect_pass(job)
+    expect_stop(pipeline.start_job({"site": "local"}), "would replace configs.site")
+
+    (clone.directory / "compose.yaml").write_text((job.directory / "compose.yaml").read_text())
+    clone.write({"site": "edited"})
+    expect_pass(clone)
+
+
+@pytest.mark.parametrize("web", ["environment: {KEY: $KEY, BETA: $BETA}", ENV_FILE])
+def test_generated_env_file_can_return_a_switch_to_its_sample(pipeline: Pipeline, web: str) -> None:
+    pipeline.commit(web, {".env.example": "KEY=sample\nBETA=false"})
+    expect_pass(pipeline.start_job({".env": "KEY=hunter2\nBETA=true"}))
+    expect_stop(pipeline.start_job({".env": "KEY=development\nBETA=false"}), "or a default: BETA\n")
+    expect_pass(pipeline.start_job({".env": "KEY=hunter2\nBETA=false"}))
+
+
+@pytest.mark.parametrize(("web", "is_lost"), [(ENV_FILE, False), (DEFAULT, False), (PLAIN, True)])
+def test_generated_env_file_can_drop_what_the_example_has_dropped(pipeline: Pipeline, web: str, is_lost: bool) -> None:
+    pipeline.commit(web, {".env.example": "TAG=1\nKEY="})
+    expect_pass(pipeline.start_job({".env": "TAG=2\nKEY=hunter2"}))
+    pipeline.commit(web, {".env.example": "TAG=1"})
+    job = pipeline.start_job({".env": "TAG=3"})
+    assert (LOSS in job.shoal(UP, int(is_lost))) == is_lost
+
+
+def test_checkout_can_drop_any_value_that_has_a_default(pipeline: Pipeline) -> None:
+    pipeline.commit(DEFAULT)
+    laptop = pipeline.start_job()
+    expect_pass(laptop, KEY="app:*")
+    expect_pass(laptop)
+
+
+@pytest.mark.parametrize("flags", ["", "-f compose.yaml"])
+@pytest.mark.parametrize(
+    ("extra", "loss"),
+    [
+        ("services: {web: {x-shoal: {web: 'shop.example.com:80'}}}", "the route shop.example.com"),
+        ("volumes: {data: {x-shoal: {copies: 1}}}", "replicas of volume data"),
+        ("services: {web: {user: debug}, monitor: {image: app, deploy: {replicas: 2}}}", ""),
+    ],
+)
+def test_fewer_files_cannot_drop_a_protection_after_down(pipeline: Pipeline, flags: str, extra: str, loss: str) -> None:
+    pipeline.commit("user: www", {"prod.yaml": extra})
+    job = pipeline.start_job()
+    job.shoal(f"{UP} -f compose.yaml -f prod.yaml")
+    job.shoal("down -p shop")
+    if loss:
+        expect_stop(job, f"Without prod.yaml, the stack would lose {loss}.", flags)
+        job.shoal(f"{UP} {flags} --yes")
+        job.shoal("down")
+    expect_pass(job, flags)
+
+
 OVERRIDE = {"compose.override.yaml": "services: {web: {user: developer}}"}
 
 

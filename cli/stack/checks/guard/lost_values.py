@@ -4,7 +4,9 @@ Another value of the same kind, such as a build number or a rotated secret, is i
 
 1. An empty value, a sample and a default are losses. CI systems pass a secret that does not exist as an empty value.
 2. The checkout that supplied a value is allowed to leave it out if a default applies, and to return its own file to the sample.
-3. A switch such as DEBUG=1 is no secret, so the directory that set it is allowed to drop it in any way.
+3. A switch such as DEBUG=1 is no secret, so the directory that set it is allowed to drop it in any way. So is an env file that has
+   other deployed values which are not samples, because it comes from the same source.
+4. A variable that was deleted from the example is allowed to be missing, unless a setting would get an empty value.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from collections.abc import Iterator
 
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.sources import Source
-from cli.stack.checkout.value_files import ENV_FILE, Fallback, ValueRead
+from cli.stack.checkout.value_files import ENV_FILE, Fallback, ValueFile, ValueRead
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
 from common.compose.variables import digest_text
@@ -61,7 +63,7 @@ def _loses_interpolation(
 
     fallback = checkout.reads.predict_fallback(use, read.name)
     if fallback is Fallback.DEFAULT:
-        return read.name in compose.env or not last.is_own(source)
+        return read.name in compose.env or not _may_be_left_out(last, read, source)
     return fallback is Fallback.EMPTY
 
 
@@ -84,12 +86,39 @@ def _loses_environment(last: LastDeploy, read: ValueRead, source: Source) -> boo
 
     digest = read.supplier.current.get(read.name) if read.supplier else None
     if digest is None:
-        return not last.is_own(source)
+        return not _may_be_left_out(last, read, source)
     return digest == _EMPTY or _gets_sample(last, read, source)
 
 
 def _withdraws_switch(last: LastDeploy, read: ValueRead, source: Source) -> bool:
-    return source.digests[read.name] in _SWITCHES and (last.is_own(source) or not last.is_other_directory)
+    if source.digests[read.name] not in _SWITCHES:
+        return False
+    return last.is_own(source) or not last.is_other_directory or _has_deployed_secret(last, read, source)
+
+
+def _has_deployed_secret(last: LastDeploy, read: ValueRead, source: Source) -> bool:
+    """Return whether this checkout's version of the file has one of the uncommitted values that it was deployed with."""
+    file = _find_same_file(read, source)
+    if file is None:
+        return False
+    sources = (each for sources in last.sources.values() for each in sources if each.file == source.file)
+    return any(
+        each.digests[name] not in (sample, _EMPTY, *_SWITCHES) and file.current.get(name) == each.digests[name]
+        for each in sources
+        for name, sample in each.edits.items()
+    )
+
+
+def _may_be_left_out(last: LastDeploy, read: ValueRead, source: Source) -> bool:
+    if last.is_own(source):
+        return True
+    file = _find_same_file(read, source)
+    had_sample = bool(source.edits.get(read.name))
+    return had_sample and file is not None and bool(file.samples) and read.name not in file.samples
+
+
+def _find_same_file(read: ValueRead, source: Source) -> ValueFile | None:
+    return next((each for each in read.files if each.file.name == source.file), None)
 
 
 def _is_rewritten(read: ValueRead, source: Source) -> bool:
