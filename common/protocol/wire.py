@@ -457,7 +457,7 @@ ReleaseMark = tuple[float, int]
 
 class LoadRequest(Message, frozen=True, kw_only=True):
     """Requests the resource usage of `tasks` (IDs), custom `metrics` (under any keys), the idle time of `idle_services`,
-    the recent requests of `routes`, and the totals of each route in `releases`.
+    the recent requests of `routes`, the totals of each route in `releases`, and the responses of `updating_services` (IDs).
     """
 
     id: str = ""
@@ -466,6 +466,7 @@ class LoadRequest(Message, frozen=True, kw_only=True):
     idle_services: list[str] = msgspec.field(name="visits", default_factory=list)
     routes: list[str] = []
     releases: dict[str, ReleaseMark] = {}
+    updating_services: list[str] = []
     history_route: str = ""  # requests what no usage report has included yet
     notable_routes: list[str] = []  # requests their latest slow and failed requests
     announces_removal: bool = False  # makes the node fail its health URL
@@ -496,6 +497,31 @@ class RequestCounts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tru
     cause: str = ""
 
 
+class ResponseCounts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Counts the responses that tasks gave or caused. The `failed` ones have a 5xx status."""
+
+    succeeded: int = 0
+    failed: int = 0
+
+    @property
+    def total(self) -> int:
+        return self.succeeded + self.failed
+
+    def __add__(self, other: ResponseCounts) -> ResponseCounts:
+        return ResponseCounts(succeeded=self.succeeded + other.succeeded, failed=self.failed + other.failed)
+
+
+class ServiceResponses(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Counts a service's responses on one node since the previous request for them.
+
+    `earlier` is a sample of how its routes have responded so far, for a leader that has only just started to poll.
+    """
+
+    tasks: dict[str, ResponseCounts] = {}  # by task ID
+    failed_routes: dict[str, int] = {}  # the same failures, by route
+    earlier: ResponseCounts = ResponseCounts()
+
+
 class LoadReport(Message, frozen=True, kw_only=True):
     """Responds to a LoadRequest. `at` is in seconds on the node's monotonic clock.
 
@@ -511,6 +537,7 @@ class LoadReport(Message, frozen=True, kw_only=True):
     idle: dict[str, float] = {}
     requests: dict[str, RequestCounts] = {}  # by route
     totals: dict[str, RequestTotals] = {}  # by route
+    responses: dict[str, ServiceResponses] = {}  # by service ID
     history: RouteHistory = {}
     notable: list[NotableRequest] | None = None  # None unless requested
     fails_health_url: bool = False  # confirms `announces_removal`

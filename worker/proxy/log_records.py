@@ -27,6 +27,8 @@ _RESPONSE_START = "headers"  # the state in the lines of `log_response`
 _ALREADY_LOGGED = "logged/"  # starts the state of a request for which the Lua script has written a line
 _NO_SERVER = "<NOSRV>"
 _ABANDONED_STATES = ("CR", "CQ", "CC", "CH")
+# The node, the network or a removal ended the request, so it says nothing about the application.
+_INFRASTRUCTURE_STATES = ("sC", "sQ", "RC", "DH", "KH")
 _CAUSES = {  # by termination state (configuration manual, section 8.5)
     "SC": "the task refused the connection or is unreachable",
     "sC": "connecting to the task timed out",
@@ -71,6 +73,11 @@ class RequestRecord(NamedTuple):
     @property
     def has_failed(self) -> bool:
         return self.status >= 500 and not self.was_abandoned
+
+    @property
+    def is_task_failure(self) -> bool:
+        """Return whether a task sent a 5xx status, or caused one by not responding properly."""
+        return self.has_failed and bool(self.service_id) and self.termination not in _INFRASTRUCTURE_STATES
 
     @property
     def was_abandoned(self) -> bool:

@@ -28,6 +28,7 @@ from worker.proxy import isolation
 from worker.proxy.accesslog import AccessLog
 from worker.proxy.dashboard_socket import ConnectionCallback, DashboardSocket
 from worker.proxy.failures.monitor import RequestFailureMonitor
+from worker.proxy.failures.task_responses import TaskResponseCounter
 from worker.proxy.health import ProxyHealth
 from worker.proxy.history.counters import RouteRequestCounters
 from worker.proxy.history.notable import NotableRequestLog
@@ -128,6 +129,7 @@ class WebProxy:
         self.loader = ProxyConfigLoader(self.processes, self._sockets, ca_dir, access_log, self.counters)
         self.traffic = ProxyTraffic(self.processes)
         self.failures = RequestFailureMonitor(self.processes)
+        self.task_responses = TaskResponseCounter(self.processes, self.failures)
         self.health = ProxyHealth(self.processes, ca_dir, self._changed.set)
         self._dashboard_socket = DashboardSocket(self.processes, on_dashboard_connection)
         self._dashboard_hostname = ""
@@ -213,6 +215,7 @@ class WebProxy:
 
     def _observe_request(self, record: RequestRecord) -> None:
         self.failures.observe(record)
+        self.task_responses.observe(record)
         self.counters.observe(record)
         self.notable_requests.observe(record, self._access_log.names)
 
@@ -250,6 +253,7 @@ class WebProxy:
         self.counters.set_sites(sites)
         self.notable_requests.set_sites(sites)
         self._access_log.update_names(sites, endpoints)
+        self.task_responses.set_sites(sites, self._access_log.names.tasks)
         tasks, weight_errors = isolation.compute_isolated_weights(sites, endpoints, mesh.can_reach)
         errors = weight_errors | errors
         log_new_route_errors(errors, self._site_errors)

@@ -1,10 +1,14 @@
 """Tests how the real HAProxy's failed requests are logged and counted."""
 
+import asyncio
 import json
+from collections import Counter, defaultdict
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from common.model import NodeDescription, WebRoute
-from common.protocol.wire import RequestCounts
+from common.protocol.wire import RequestCounts, ResponseCounts, ServiceResponses
 from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, ProxyTestbed, client_pinned_to, proxy_testbed, service
 from worker.proxy.accesslog import MAX_ERRORS_PER_SECOND
@@ -104,3 +108,48 @@ async def test_totals_restart_with_a_later_release_but_not_with_a_reload(tmp_pat
         testbed.proxy.loader.require_reload()
         await testbed.set_services(service("shop", SHOP), service("blog", WebRoute(host="blog.internal")))
         assert await count_after(2, "/status/500") == (1, 2)
+
+
+async def test_responses_are_counted_by_task_without_the_proxys_own(tmp_path: Path) -> None:
+    old, new = "127.0.1.1", "127.0.1.2"
+    routes = (SHOP, WebRoute(host="closed.internal", maintenance=True))
+    totals: defaultdict[str, ResponseCounts] = defaultdict(ResponseCounts)
+    failed_routes: Counter[str] = Counter()
+
+    async with proxy_testbed(tmp_path, old, new) as testbed, client_pinned_to(LOOPBACK_ADDRESS) as client:
+
+        async def get(*urls: str) -> None:
+            for url in urls:
+                await (await client.get(url, allow_redirects=False)).read()
+
+        async def poll() -> ServiceResponses:
+            responses = (await testbed.proxy.task_responses.take_counts(["shop", "unknown"]))["shop"]
+            failed_routes.update(responses.failed_routes)
+            for task, counts in responses.tasks.items():
+                totals[task] += counts
+            return responses
+
+        async def poll_until(expected: dict[str, ResponseCounts]) -> None:
+            async with asyncio.timeout(30):
+                while totals != expected:
+                    await poll()
+
+        await testbed.set_services(service("shop", *routes, tasks=(old,)))
+        assert await poll() == ServiceResponses()
+        await get("https://shop.internal/", "https://shop.internal/status/404")
+        assert (await poll()).earlier == ResponseCounts(succeeded=2)
+
+        endpoint = service("shop", *routes, tasks=(old, new))
+        endpoint.backends[1] = replace(endpoint.backends[1], preferred=True)
+        await testbed.set_services(endpoint)
+        await get("https://closed.internal/", "http://shop.internal/")  # the maintenance page and the redirect to HTTPS
+        await get(*(f"https://shop.internal{path}" for path in ("/", "/status/500", "/status/503", "/headers/1100")))
+        expected = {old: ResponseCounts(succeeded=2), new: ResponseCounts(succeeded=1, failed=3)}
+        await poll_until(expected)
+        assert failed_routes == {SHOP.host: 3}
+
+        testbed.proxy.loader.require_reload()
+        await testbed.set_services(endpoint, service("blog", WebRoute(host="blog.internal"), tasks=()))
+        assert (await poll()).tasks == {}
+        await get("https://shop.internal/")
+        await poll_until(expected | {new: ResponseCounts(succeeded=2, failed=3)})

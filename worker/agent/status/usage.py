@@ -74,6 +74,8 @@ class UsageReporter:
         idle = await self._proxy.traffic.idle_seconds(request.idle_services) if request.idle_services else {}
         requests = self._proxy.failures.report(request.routes) if request.routes else {}
         totals = await self._proxy.counters.count_since(request.releases) if request.releases else {}
+        updating = request.updating_services
+        responses = await self._proxy.task_responses.take_counts(updating) if updating else {}
         history = await self._proxy.counters.read_unreported(request.history_route) if request.history_route else {}
         notable = self._proxy.notable_requests.list_latest(request.notable_routes) if request.notable_routes else None
         return wire.LoadReport(
@@ -84,6 +86,7 @@ class UsageReporter:
             idle=idle,
             requests=requests,
             totals=totals,
+            responses=responses,
             history=history,
             notable=notable,
         )

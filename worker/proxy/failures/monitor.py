@@ -27,7 +27,7 @@ _WATCH_TIME = 30.0  # seconds for which a route is counted after the leader has 
 _MAX_RECORD_AGE = 5.0  # seconds; older records were buffered during a restart, while no successes were counted
 _HUNG_PAGE_TIME = 10.0  # seconds; a client that leaves the front page after this long has seen it fail
 _MAX_REPORTED_ROUTES = 100
-_SUCCESS_COLUMNS = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx")
+SUCCESS_COLUMNS = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx")
 
 
 @dataclass
@@ -86,6 +86,11 @@ class RequestFailureMonitor:
             counts[route] = watched.window.count(now)
         return counts
 
+    def count_if_failed(self, route: str) -> RequestCounts | None:
+        """Return the route's recent requests, or None if none of them has failed."""
+        watched = self._watched.get(route)
+        return watched.window.count(time.monotonic()) if watched and watched.window.has_failures else None
+
     def _watch(self, route: str) -> _WatchedRoute:
         if route not in self._watched:
             self._watched[route] = _WatchedRoute(RequestWindow(time.monotonic()))
@@ -124,7 +129,7 @@ class RequestFailureMonitor:
         """Return the tasks' responses below 500 since the last call, or None on the first. The proxy's redirects are not included."""
         pid = self._processes.pid
         rows = await self._processes.runtime_api(pid).get_counters(SERVER_STATS, backend)
-        totals = Counter({column: sum(int(row.get(column) or 0) for row in rows) for column in _SUCCESS_COLUMNS})
+        totals = Counter({column: sum(int(row.get(column) or 0) for row in rows) for column in SUCCESS_COLUMNS})
 
         is_first_reading = not watched.pid
         previous = watched.successes if pid == watched.pid else Counter()  # a new process counts from zero
