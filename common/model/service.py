@@ -29,7 +29,7 @@ from common.model.policy import (
 from common.model.recorded_reason import RecordedReason, record_reason
 from common.model.service_policy import ServicePolicy
 from common.model.shared import Driver, GenericResource, HealthConfig, Mount, Platform, Ulimit
-from common.model.web import RequestFailure, WebRoute
+from common.model.web import RequestFailure, UpdateSuspicion, WebRoute
 from common.stored_messages import infer_failed_task, infer_reason
 
 SECOND = 1_000_000_000
@@ -616,6 +616,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `port_retries`: how often a deploy or restart has renewed its claim to its ports (manager/state/services/port_claims.py).
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/tasks/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
+    - `update_suspicion`: set while the new tasks of an update mostly respond with 5xx (manager/controllers/requests/updates.py).
     - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/api/images/accepted_images.py).
     - `uncopied_volumes`: those that only Docker had at `service create`. They only cause warnings.
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
@@ -659,6 +660,7 @@ class Service(Object, frozen=True, kw_only=True):
     fallback: UpdateFallback | None = None
     slot_hostnames: dict[str, str] = {}
     request_failures: dict[str, RequestFailure] = {}
+    update_suspicion: UpdateSuspicion | None = None
     former_services: tuple[tuple[str, int], ...] = ()
     import_node: str = ""
     accepted_images: dict[str, str] = {}

@@ -261,3 +261,12 @@ class RequestFailure(Spec, frozen=True, kw_only=True):
     cause: str = ""
     change: str = ""
     changed_at: datetime = EPOCH
+
+
+class UpdateSuspicion(Spec, frozen=True, kw_only=True):
+    """Records that an update's new tasks mostly respond with 5xx, unlike its old ones. The first two fields identify the update."""
+
+    spec_version: int
+    update_started_at: datetime | None = None
+    is_conclusive: bool = False  # there have been enough requests
+    description: str = ""

@@ -72,6 +72,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "forced_out_versions",
         "slot_hostnames",
         "request_failures",
+        "update_suspicion",
         "accepted_images",
         "image_copies",
         "uncopied_volumes",

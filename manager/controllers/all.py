@@ -23,6 +23,7 @@ from manager.controllers.notifications.notifier import AlertNotifier, AlertRecor
 from manager.controllers.registry_credentials.refresher import RegistryCredentialRefresher
 from manager.controllers.requests.controller import RequestFailureController
 from manager.controllers.requests.releases import ReleaseCountController
+from manager.controllers.requests.updates import UpdateResponseController
 from manager.controllers.runner import Controller
 from manager.controllers.stack_builds import StackBuildController
 from manager.controllers.stop_timeouts import StopTimeoutController
@@ -44,6 +45,7 @@ def all_controllers(
         Autoscaler(context.store, context.dispatcher.query_loads),
         RequestFailureController(context.store, context.dispatcher.query_loads),
         ReleaseCountController(context.store, context.dispatcher.query_loads),
+        UpdateResponseController(context.store, context.dispatcher.query_loads),
         StopTimeoutController(context.store, daemon.kill_container),
         VolumeRestoreController(context.store, context.vault, daemon.restore_volume),
         ComposeImportController(context.store, daemon.advance_import),

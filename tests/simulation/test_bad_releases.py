@@ -1,6 +1,10 @@
 """Tests that a bad release of a `shoal up` project, deployed with default settings, leaves the last good version serving."""
 
+import asyncio
 import os
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any
@@ -14,12 +18,17 @@ from common.model import Deployment, PinnedImage, Service, Stack, Task, TaskStat
 from common.model.shared import Platform
 from common.model.stack import MAX_REVISIONS
 from common.model.task import PORT_TIMEOUT_ERROR, UNHEALTHY_ERROR, ClosedPorts
+from common.protocol.wire import LoadReport, ResponseCounts, ServiceResponses
+from manager.controllers.requests.updates import UpdateResponseController
+from manager.controllers.runner import ONLY_KEY
 from manager.dispatcher.endpoints import build_service_endpoint
+from manager.dispatcher.remote.managers import LoadRequests
+from manager.loops.updates.response_gate import MAX_TRIAL_PERIOD
 from manager.stacks.revisions import default_rollback_revision
 from manager.state.services.task_condition import MAX_CONSECUTIVE_EXITS
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import task_route_ports, task_spec
-from manager.store.base import Change, PutObject
+from manager.store.base import Change, PutObject, StoreView
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_stacks import plan
 from tests.simulation.worker import Behavior, Fault
@@ -522,3 +531,179 @@ def test_only_a_single_replica_prefers_its_new_task_during_the_trial(replicas: i
 
     site.run(30)
     assert ready_tasks(site) == old
+
+
+class SimulatedStore:
+    def __init__(self, visited: Site) -> None:
+        self._site = visited
+        self.writes = 0
+
+    def view(self) -> StoreView:
+        return self._site.view
+
+    async def commit(self, changes: Sequence[Change], *, leading: bool) -> None:
+        self.writes += 1
+        self._site.commit(*changes)
+
+
+class VisitedSite(Site):
+    """Sends `rate` requests per second through the nodes in turn. Tasks with the image `errors` fail them, and all in an outage."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.loop = asyncio.new_event_loop()
+        self.rate = 3.0
+        self.has_outage = False
+        self.nodes_report = True
+        self.polls = 0
+        self.controller_store = SimulatedStore(self)
+        self._requests = 0
+        self._due_requests = 0.0
+        self._responses: dict[str, dict[str, ResponseCounts]] = {"node0": {}, "node1": {}}
+        self._latest = ResponseCounts()
+        self.restart_controller()
+
+    def restart_controller(self) -> None:
+        self._controller = UpdateResponseController(self.controller_store, self._query_loads)
+
+    def run(self, seconds: float) -> None:
+        for _ in range(int(seconds / (2 * TICK))):
+            self._controller.start(self.view)
+            self.loop.run_until_complete(self._controller.sync(ONLY_KEY))
+            self.settle()
+            self._responses = {node: {} for node in self._responses}
+            super().run(2 * TICK)
+            self._due_requests += self.rate * 2 * TICK
+            while self._due_requests >= 1:
+                self._due_requests -= 1
+                self._send_request()
+
+    def _send_request(self) -> None:
+        service = self.named()
+        endpoint = build_service_endpoint(self.view, f"{service.id}/ingress")
+        ready = [backend for backend in endpoint.backends if backend.ready]
+        backends = [backend for backend in ready if backend.preferred] or ready
+        if not backends:
+            return
+
+        self._requests += 1
+        task = self.view.get(Task, backends[self._requests % len(backends)].task_id)
+        has_failed = self.has_outage or self.image(task) == "errors"
+        self._latest = ResponseCounts(failed=1) if has_failed else ResponseCounts(succeeded=1)
+        counts = self._responses[f"node{self._requests % 2}"]
+        counts[task.id] = counts.get(task.id, ResponseCounts()) + self._latest
+
+    async def _query_loads(self, requests: LoadRequests) -> dict[str, LoadReport]:
+        self.polls += 1
+        reports = {}
+        for node, tasks in self._responses.items():
+            failed = Counter({"shop.example.com": sum(counts.failed for counts in tasks.values())})
+            responses = ServiceResponses(tasks=tasks, failed_routes=failed, earlier=self._latest)
+            reports[node] = LoadReport(id="", at=0, responses={self.named().id: responses} if self.nodes_report else {})
+        return reports
+
+    def release(self, image: str, shape: str = "route", **deploy: Any) -> float:
+        """Deploy, and return the seconds until the update has ended."""
+        started_at = self.now
+        self.deploy(image, SHAPES[shape], 0.5, **deploy)
+        while self.update_state() in ("updating", "rollback_started"):
+            assert (self.now - started_at).total_seconds() < 120
+            self.run(0.5)
+        return (self.now - started_at).total_seconds()
+
+
+@pytest.fixture
+def visited() -> Iterator[VisitedSite]:
+    visited = VisitedSite()
+    with closing(visited.loop):
+        yield visited
+
+
+@pytest.mark.parametrize("rate", [1, 3, 50])
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_erroring_release_is_rolled_back_before_an_old_task_stops(
+    visited: VisitedSite, rate: int, replicas: int
+) -> None:
+    visited.rate = rate * replicas
+    visited.deploy("good", SHAPES["route"], 10, replicas=replicas)
+    old_ids = {task.id for task in visited.serving_tasks()}
+
+    visited.release("errors", replicas=replicas)
+    visited.run(1)
+    assert visited.update_state() == "rollback_completed"
+    assert {task.id for task in visited.serving_tasks()} == old_ids
+    assert "requests with 5xx (shop.example.com), and the previous one 0 of" in visited.named().update_status.message
+    assert visited.named().update_suspicion is None
+
+
+def test_healthy_release_is_not_slower_and_stores_nothing(visited: VisitedSite) -> None:
+    visited.deploy("good", SHAPES["route"], 10)
+    assert visited.polls == 0
+    with_requests = visited.release("better")
+    visited.rate = 0
+    assert visited.release("errors") == with_requests
+    assert (visited.update_state(), visited.controller_store.writes) == ("completed", 0)
+
+    visited.polls = 0
+    visited.run(5)
+    assert visited.polls == 0
+
+
+def test_too_few_requests_delay_a_release_for_a_bounded_time(visited: VisitedSite) -> None:
+    visited.deploy("good", SHAPES["route"], 10)
+    visited.rate = 0.3
+    assert 0 < visited.release("errors") - MAX_TRIAL_PERIOD.total_seconds() < 5
+    assert visited.update_state() == "completed"
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_outage_that_hits_both_versions_rolls_nothing_back(visited: VisitedSite, replicas: int) -> None:
+    visited.rate = 20
+    visited.deploy("good", SHAPES["route"], 10, replicas=replicas)
+    visited.has_outage = True
+    visited.run(1)
+    visited.release("better", replicas=replicas)
+    assert (visited.update_state(), visited.controller_store.writes) == ("completed", 0)
+
+
+def test_nodes_that_count_nothing_delay_nothing(visited: VisitedSite) -> None:
+    visited.deploy("good", SHAPES["route"], 10)
+    visited.nodes_report = False
+    assert visited.release("errors") < 10
+    assert visited.update_state() == "completed"
+
+
+def test_new_leader_ends_the_hold_of_its_predecessor(visited: VisitedSite) -> None:
+    visited.rate = 1
+    visited.deploy("good", SHAPES["route"], 10)
+    visited.deploy("errors", SHAPES["route"], 7)
+    assert sorted(visited.serving()) == ["errors", "good"]
+
+    visited.change_leader()
+    visited.restart_controller()
+    visited.run(3)
+    assert (visited.update_state(), visited.named().update_suspicion) == ("completed", None)
+
+
+def test_only_task_of_a_stop_first_service_is_not_rolled_back(visited: VisitedSite) -> None:
+    visited.rate = 20
+    visited.deploy("good", SHAPES["route-volume"], 10)
+    visited.release("errors", "route-volume")
+    assert (visited.update_state(), visited.serving()) == ("completed", ["errors"])
+
+
+@pytest.mark.parametrize(
+    ("config", "state"),
+    [
+        ({"failure_action": "pause"}, "paused"),
+        ({"failure_action": "continue"}, "completed"),
+        ({"failure_action": "rollback", "max_failure_ratio": 1}, "completed"),
+        ({"failure_action": "rollback", "canary": 1}, "rollback_completed"),
+    ],
+)
+def test_update_config_decides_what_follows(visited: VisitedSite, config: dict[str, Any], state: str) -> None:
+    deploy = {"replicas": 2, "update_config": {"order": "start-first", **config}}
+    visited.rate = 20
+    visited.deploy("good", SHAPES["route"], 10, **deploy)
+    visited.release("errors", **deploy)
+    assert visited.update_state() == state

@@ -27,6 +27,7 @@ from manager.loops.tasks.restart_backoff import delay_before_restart
 from manager.loops.updates.canary import advance_canary
 from manager.loops.updates.handover import can_prepare_replacement
 from manager.loops.updates.ordered import replaceable_slots, task_became_healthy
+from manager.loops.updates.response_gate import check_responses
 from manager.loops.updates.rollback import KeepValues, UpdateFailure, roll_back_service
 from manager.loops.updates.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
 from manager.state.services.dependencies import is_update_in_progress
@@ -109,10 +110,14 @@ class RollingUpdateLoop(TaskCreatingLoop):
         if settled:
             yield from settled
             return
-        if (failed := rollout.failure_over_threshold()) and (
+        gate = check_responses(service, rollout, view.now)
+        if (failed := rollout.failure_over_threshold() or gate.failed_task) and (
             changes := _apply_failure_action(view, service, rollout.config, failed, self._keep_values)
         ):
             yield from changes
+            return
+        if gate.held_until:
+            yield Requeue(service.id, gate.held_until)
             return
         waiting = [*rollout.blocked_slots, *(() if rollout.trial_deadline else rollout.prepared_slots)]
         replaced = (*rollout.replaced_slots, *replaceable_slots(view, service, waiting))

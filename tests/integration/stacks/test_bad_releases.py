@@ -48,6 +48,9 @@ class Shop:
         shape = {**SHAPES["port"], "volumes": ["data:/data"]}
         self._deploy({name: {"image": "busybox", "pull_policy": "never", "command": command, **shape}})
 
+    def up_route(self, command: list[str]) -> None:
+        self._deploy({"route": {"image": "busybox", "pull_policy": "never", "command": command, **SHAPES["route"]}})
+
     def _deploy(self, services: dict[str, Any]) -> None:
         self._file.write_text(json.dumps({"name": "shop", "services": services, "volumes": {"data": {}}}))
         self._lab.managers[0].shoal("up", "--wait", "-f", str(self._file))
@@ -101,3 +104,22 @@ def test_failed_rename_restores_the_removed_services_version(tmp_path: Path) -> 
         with pytest.raises(LabError, match=r"(?s)service app: .*ImportError.*Serving now: the previous version \(1/1"):
             shop.up_one("app", ["sh", "-c", "echo ImportError; exit 3"])
         shop.wait_for_versions(port="v1")
+
+
+def test_release_that_only_serves_errors_is_rolled_back(tmp_path: Path) -> None:
+    page = r"printf '#!/bin/sh\necho Status: 500 Error; echo' >/www/cgi-bin/index.cgi; chmod +x /www/cgi-bin/index.cgi"
+    serve_errors = ["sh", "-c", f"trap exit TERM; mkdir -p /www/cgi-bin; {page}; httpd -f -p 80 -h /www & wait"]
+    summary = r"answered (\d+) of \1 requests with 5xx \(shop.internal\), and the previous one 0 of"
+
+    with lab(managers=1, workers=1) as cluster_lab:
+        shop = Shop(cluster_lab, tmp_path)
+        shop.up_route(serve("v1"))
+        shop.wait_for_versions(route="v1")
+        tasks = call_host_api(cluster_lab.managers[0], "/tasks")
+
+        with load(cluster_lab, PORTS["route"], concurrency=1, pause=0.3, request=REQUEST) as visitors:
+            visitors.until(5)
+            with pytest.raises(LabError, match=summary):
+                shop.up_route(serve_errors)
+        shop.wait_for_versions(route="v1")
+        assert call_host_api(cluster_lab.managers[0], f"/tasks/{tasks[0]['ID']}")["DesiredState"] == "running"

@@ -177,6 +177,7 @@ async def test_rehearsal_runs_no_controller_with_effects_outside_the_cluster(ser
         "Autoscaler",
         "RequestFailureController",
         "ReleaseCountController",
+        "UpdateResponseController",
         "StopTimeoutController",
         "VolumeRestoreController",
         "ComposeImportController",
