@@ -43,6 +43,13 @@ class ServiceStatusJson(TypedDict):
     Ports: list[dict[str, Any]]
 
 
+class BrokenRouteJson(TypedDict):
+    """Names a route whose requests have mostly failed for `Seconds`, which began after the stack's last deploy did."""
+
+    Route: str
+    Seconds: float
+
+
 class DeployStatusJson(TypedDict):
     Stack: str
     Revision: int
@@ -54,6 +61,7 @@ class DeployStatusJson(TypedDict):
     RolledBack: list[str]
     Serving: list[ServingJson]
     SyncError: str
+    BrokenRoutes: NotRequired[list[BrokenRouteJson]]  # only if there are any
 
 
 class VolumeStatusJson(TypedDict):

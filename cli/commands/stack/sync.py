@@ -15,6 +15,7 @@ from cli.show.status_area import StatusLines
 from cli.stack.arguments import stack_argument
 from cli.stack.commit.plan import print_plan_notes
 from cli.stack.confirm.announce import announce_remote_target
+from cli.stack.watch.broken_routes import require_working_routes
 from cli.stack.watch.status import warn_about_unreachable_services
 
 
@@ -33,6 +34,7 @@ def sync(session: CliSession, approve: bool, detach: bool, force: bool, yes: boo
     """
     announce_remote_target(session, "Stack", name)
     client = session.client
+    started_at = client.clock.monotonic()
     build = request_poll(client, name, force=force, approve=approve, yes=yes)
     if build is None:
         echo(f"Stack {name} has no new commit")
@@ -49,13 +51,14 @@ def sync(session: CliSession, approve: bool, detach: bool, force: bool, yes: boo
         build = wait_for_build(client, name, build["Number"])
 
     if build and not detach:
-        _wait_for_revision(client, name, build["Revision"])
+        _wait_for_revision(client, name, build["Revision"], started_at)
 
 
-def _wait_for_revision(client: DaemonClient, stack: str, number: int) -> None:
+def _wait_for_revision(client: DaemonClient, stack: str, number: int, started_at: float) -> None:
     from cli.commands.stack.up import wait_for_stack  # importing it first would delay the build
 
     plan = plan_for_revision(client, stack, number)
     print_plan_notes(plan)
     wait_for_stack(client, plan, StatusLines(step.get("Key", "").partition(".")[2] for step in plan["Steps"]))
-    warn_about_unreachable_services(client, stack, [step["Name"] for step in plan["Steps"]])
+    if warn_about_unreachable_services(client, stack, [step["Name"] for step in plan["Steps"]]):
+        require_working_routes(client, stack, started_at)

@@ -65,6 +65,7 @@ from cli.stack.watch.attached import (
     shows_logs_early,
     stop_interrupted_services,
 )
+from cli.stack.watch.broken_routes import require_working_routes
 from cli.stack.watch.failure_report import format_failure_report
 from cli.stack.watch.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
 from cli.stack.watch.status import report_release, warn_once_started
@@ -346,10 +347,12 @@ def _wait_and_follow_logs(client: DaemonClient, deployed: _Deployed, options: Up
 
 
 def _wait_until_converged(client: DaemonClient, deployed: _Deployed, options: UpOptions) -> None:
+    waiting_since = client.clock.monotonic()
     monitor = wait_for_stack(client, deployed.plan, deployed.lines, timeout=options.wait_timeout)
     if not options.as_json:
         _print_addresses(deployed)
-    report_release(client, deployed.project.name, monitor.service_names)
+    if report_release(client, deployed.project.name, monitor.service_names):
+        require_working_routes(client, deployed.project.name, waiting_since)
 
 
 def _follow_logs_in_background(client: DaemonClient, deployed: _Deployed, logs: StackLogs) -> None:

@@ -55,7 +55,7 @@ from manager.state.stack_policy import (
 )
 from manager.state.stacks.progress import describe_revision
 from manager.state.status.interruptions import find_last_interruption
-from manager.state.status.request_failures import is_checking_requests
+from manager.state.status.request_failures import is_checking_requests, list_broken_routes
 from manager.state.volumes.volume_lineage import has_current_replica
 from manager.state.volumes.volumes import find_volume_placement, last_backup_time, mounted_volume_names
 from manager.state.web.dashboard_domain import list_dashboard_hostnames
@@ -273,7 +273,7 @@ def _interruption_json(view: StoreView, service: Service) -> InterruptionJson | 
 
 def _deploy_json(view: StoreView, stack: Stack) -> DeployStatusJson:
     revision = stack.current_revision
-    return {
+    deploy: DeployStatusJson = {
         "Stack": stack.spec.name,
         "Revision": revision.number,
         "At": timestamp_json(revision.at),
@@ -285,6 +285,9 @@ def _deploy_json(view: StoreView, stack: Stack) -> DeployStatusJson:
         "Serving": describe_serving(view, stack),
         "SyncError": describe_sync_failure(stack),
     }
+    if broken := list_broken_routes(view, stack):
+        deploy["BrokenRoutes"] = broken
+    return deploy
 
 
 def _volume_placements(view: StoreView, services: Iterable[Service]) -> list[VolumePlacement]:

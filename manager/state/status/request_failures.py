@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
-from common.model import Node, Service, WebRoute
+from common.model import Node, Service, Stack, WebRoute
 from common.protocol.checkup import ERROR
+from common.responses.status import BrokenRouteJson
 from common.web.failing_requests import ERROR_LOG_NAME
 from common.web.service_routes import explicit_web_routes
 from manager.state.lookup import summarize_names
@@ -47,6 +48,16 @@ def is_checking_requests(view: StoreView, service: Service) -> bool:
         if route not in service.request_failures
         for node in suspecting_nodes(view, route)
     )
+
+
+def list_broken_routes(view: StoreView, stack: Stack) -> list[BrokenRouteJson]:
+    """Return the stack's failing routes, except those that already failed when its last deploy started."""
+    return [
+        {"Route": route, "Seconds": round((view.now - failure.since).total_seconds(), 1)}
+        for service in view.find(Service, "stack", stack.spec.name)
+        for route, failure in service.request_failures.items()
+        if failure.since > stack.current_revision.at and route in judged_routes(service)
+    ]
 
 
 def find_request_problem(view: StoreView, service: Service, route: WebRoute) -> ServiceProblem | None:
