@@ -246,6 +246,7 @@ def _task_status_json(view: StoreView, task: Task) -> Json:
     raw.pop("UnopenedPorts", None)
     raw.pop("RestoreError", None)
     raw.pop("ReloadError", None)
+    raw.pop("LogServerError", None)
     raw.pop("RecordedReason", None)
     raw.pop("StopReason", None)
     if status.reason:
