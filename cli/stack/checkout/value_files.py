@@ -29,7 +29,7 @@ INTERPOLATION = "interpolation"
 ENV_FILE = "env_file"
 CONTENT = "content"
 
-_EXAMPLE_SUFFIXES = (".example", ".sample", ".template", ".dist")
+_EXAMPLE_WORDS = ("example", "sample", "template", "dist")
 _PROBE = "SHOAL-PROBE-VALUE"
 
 
@@ -65,9 +65,9 @@ class ValueFile:
         """The committed values. Those of an untracked env file are in its example, such as `.env.example`."""
         if self.file.is_tracked or self._kind == CONTENT:
             return self.committed
-        for suffix in _EXAMPLE_SUFFIXES:
+        for example in _list_example_paths(Path(self.file.path)):
             with suppress(OSError):
-                return self._parse(Path(self.file.path + suffix).read_bytes())
+                return self._parse(example.read_bytes())
         return {}
 
     def has_edit(self, name: str) -> bool:
@@ -90,6 +90,15 @@ class ValueFile:
         with suppress(ValueError):
             return _digest_variables(decode_text(content))
         return {}
+
+
+def _list_example_paths(path: Path) -> list[Path]:
+    """A hidden file's example is often visible: `env.example` or `example.env`."""
+    names = [f"{path.name}.{word}" for word in _EXAMPLE_WORDS]
+    if path.name.startswith("."):
+        names += [name.removeprefix(".") for name in names]
+        names += [word + path.name for word in _EXAMPLE_WORDS]
+    return [path.parent / name for name in names]
 
 
 def _digest_variables(text: str) -> dict[str, str]:

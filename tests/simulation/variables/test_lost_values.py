@@ -18,6 +18,7 @@ OVERRIDDEN = "would replace the stored values of these variables: KEY\n"
 PLAIN = "environment: {KEY: '${KEY}'}"
 DEFAULT = "environment: {KEY: '${KEY:-changeme}'}"
 ENV_FILE = "env_file: .env"
+INHERITED = "environment: [KEY]"
 
 
 class Pipeline:
@@ -77,7 +78,7 @@ def test_job_without_its_secret_stops_with_one_finding(
 
 
 @pytest.mark.parametrize("line", ["KEY=", "", "KEY=sample"])
-@pytest.mark.parametrize("web", [PLAIN, DEFAULT, ENV_FILE])
+@pytest.mark.parametrize("web", [PLAIN, DEFAULT, ENV_FILE, INHERITED])
 def test_generated_env_file_can_rotate_a_secret_but_not_lose_it(pipeline: Pipeline, web: str, line: str) -> None:
     pipeline.commit(web, {".env.example": "KEY=sample"})
     expect_pass(pipeline.start_job({".env": "TAG=1\nKEY=first"}))
@@ -135,6 +136,16 @@ def test_commit_can_change_the_example_that_jobs_copy(pipeline: Pipeline, web: s
     for value in ("first", "second", ""):
         pipeline.commit(web, {".env.example": f"KEY={value}"})
         expect_pass(pipeline.start_job({".env": f"KEY={value}"}))
+
+
+@pytest.mark.parametrize("example", ["env.example", "example.env", "sample.env"])
+def test_example_that_is_not_hidden_supplies_the_samples(pipeline: Pipeline, example: str) -> None:
+    pipeline.commit("environment: [KEY, DOMAIN]", {example: "KEY=sample\nDOMAIN=internal"})
+    expect_pass(pipeline.start_job({".env": "KEY=hunter2\nDOMAIN=internal"}))
+
+    pipeline.commit("environment: [KEY, DOMAIN]", {example: "KEY=sample"})
+    expect_stop(pipeline.start_job({".env": "KEY=sample"}), LOSS)
+    expect_pass(pipeline.start_job({".env": "KEY=hunter2"}))
 
 
 @pytest.mark.parametrize("value", ["local", ""])
@@ -232,7 +243,7 @@ def test_generated_env_file_can_return_a_switch_to_its_sample(pipeline: Pipeline
     expect_pass(pipeline.start_job({".env": "KEY=hunter2\nBETA=false"}))
 
 
-@pytest.mark.parametrize(("web", "is_lost"), [(ENV_FILE, False), (DEFAULT, False), (PLAIN, True)])
+@pytest.mark.parametrize(("web", "is_lost"), [(ENV_FILE, False), (DEFAULT, False), (INHERITED, False), (PLAIN, True)])
 def test_generated_env_file_can_drop_what_the_example_has_dropped(pipeline: Pipeline, web: str, is_lost: bool) -> None:
     pipeline.commit(web, {".env.example": "TAG=1\nKEY="})
     expect_pass(pipeline.start_job({".env": "TAG=2\nKEY=hunter2"}))

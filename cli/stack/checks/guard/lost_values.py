@@ -60,6 +60,8 @@ def _loses_interpolation(
         return False
     if not checkout.reads.is_empty(read.name):
         return _gets_sample(last, read, source)
+    if _stays_unset(checkout, read, use) and _is_deleted_from_example(read, source):
+        return False
 
     fallback = checkout.reads.predict_fallback(use, read.name)
     if fallback is Fallback.DEFAULT:
@@ -110,8 +112,15 @@ def _has_deployed_secret(last: LastDeploy, read: ValueRead, source: Source) -> b
 
 
 def _may_be_left_out(last: LastDeploy, read: ValueRead, source: Source) -> bool:
-    if last.is_own(source):
-        return True
+    return last.is_own(source) or _is_deleted_from_example(read, source)
+
+
+def _stays_unset(checkout: Checkout, read: ValueRead, use: VariableUse) -> bool:
+    """Return whether the container gets no such variable, because `environment` lists only its name."""
+    return use.value == [read.name, None] and read.name not in checkout.project.compose.env
+
+
+def _is_deleted_from_example(read: ValueRead, source: Source) -> bool:
     file = _find_same_file(read, source)
     had_sample = bool(source.edits.get(read.name))
     return had_sample and file is not None and bool(file.samples) and read.name not in file.samples
