@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from common.auth import caller
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
@@ -22,6 +23,7 @@ from manager.loops.tasks.reaper import service_removal_changes
 from manager.stacks.checkouts.project_deploys import record_project_deploy
 from manager.stacks.checkouts.project_directories import record_project_directory
 from manager.stacks.checkouts.unfetched_files import record_unfetched_files
+from manager.stacks.deploys.direct_changes import merge_direct_changes
 from manager.stacks.deploys.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.deploys.mounted_files import find_file_object, plan_mounted_file, with_file_id
 from manager.stacks.deploys.partial_deploy import (
@@ -91,6 +93,7 @@ from manager.state.stacks.path_files import with_deployed_files
 from manager.state.stacks.progress import advance_stack
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.validation.admission import admit_released_claims
 from manager.validation.confinement_policy import PolicyViolation
 from manager.validation.inactive_settings import describe_inactive_settings
 from manager.validation.preview_limits import check_planned_task_count
@@ -133,7 +136,8 @@ def plan_deploy(
         check_preview_conflicts(view, prepared)
     check_no_clashes(view, prepared, staying.undeclared)
     prepared = apply_moved_tag_policy(view, prepared)
-    prepared = prepared._replace(services={**prepared.services, **live_specs})
+    merged = merge_direct_changes(view, prepared, vault, live_specs, is_rollback=bool(restored))
+    prepared = prepared._replace(services=merged.specs)
     prepared = nest_project_volumes(view, prepared, is_rollback=bool(restored))
     if is_from_history:
         prepared = limit_published_names(view, prepared, restored)
@@ -149,6 +153,7 @@ def plan_deploy(
         skipped=skipped,
         skipped_jobs=skipped_jobs,
         live=live_specs,
+        released=merged.released,
         origin=_find_spec_origin(view, prepared, restored, keeps_release=keeps_release),
     )
     if planner.errors:
@@ -191,6 +196,7 @@ def plan_deploy(
     notes += planner.warnings
     notes += failover_notes.values()
     notes += maintenance_notes
+    notes += merged.notes
     notes += describe_skipped_jobs(skipped_jobs)
     notes += warn_about_older_bases(view, prepared)
     notes += canary_warnings(planner.planned_view, prepared, planner.steps)
@@ -321,6 +327,7 @@ class _DeployPlanner:
         skipped: Collection[str] = (),
         skipped_jobs: Collection[str] = (),
         live: Collection[str] = (),
+        released: Mapping[str, ServiceSpec] = {},
         origin: SpecOrigin = SpecOrigin.FILES,
     ) -> None:
         name, deployment, translated, services, spared, mounted_files = prepared
@@ -333,6 +340,7 @@ class _DeployPlanner:
         self._skipped = skipped
         self._skipped_jobs = skipped_jobs
         self._live = live
+        self._released = released
         self._origin = origin
         self._view, self.planned_view = view, UncommittedChangesView(view)
         policies = [runtime_policy(spec.labels) for spec in services.values()]  # empty if all services have errors
@@ -451,14 +459,7 @@ class _DeployPlanner:
         current = {
             service.spec.name.lower(): service for service in self._view.find(Service, "stack", self._stack_name)
         }
-        by_name = {spec.name.lower(): spec for spec in specs.values()}
-        for name, service in current.items():
-            if name in by_name:
-                self.planned_view.put(_with_released_claims(service, by_name[name]))
-            elif ONE_OFF_LABEL in service.spec.labels:
-                continue  # a deploy does not interrupt a running command
-            elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
-                self._remove_service(service)
+        self._release_claims(current, specs, spared)
         middlewares, stale_tasks = collect_planned_middlewares(specs.values()), {*self._deployment.stale_tasks}
         recreated = {*self._deployment.recreate}
         named = specs.keys() - {*self._deployment.dependencies}
@@ -493,6 +494,27 @@ class _DeployPlanner:
             self.warnings += [format_service_note(key, text) for text in warnings]
             private_names = describe_private_names(self.planned_view, admitted.spec, current.get(spec.name.lower()))
             self.warnings += [format_service_note(key, text) for text in private_names]
+
+    def _release_claims(
+        self, current: dict[str, Service], specs: dict[str, ServiceSpec], spared: Collection[str]
+    ) -> None:
+        """Remove the orphans, and free the ports and routes that the deployed services can take over."""
+        by_name = {spec.name.lower(): spec for spec in specs.values()}
+        for name, service in current.items():
+            if name in by_name:
+                self.planned_view.put(_with_released_claims(service, by_name[name]))
+            elif service.id in self._released:
+                self._release_routes(service)
+            elif ONE_OFF_LABEL in service.spec.labels:
+                continue  # a deploy does not interrupt a running command
+            elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
+                self._remove_service(service)
+
+    def _release_routes(self, service: Service) -> None:
+        """Take routes from a service that is not deployed. It gets no step, so the deploy does not wait for it."""
+        released = admit_released_claims(self._view, service, self._released[service.id], caller.current_caller())
+        self.changes.append(PutObject(released))
+        self.planned_view.put(released)
 
     def _remove_service(self, service: Service) -> None:
         step = DeployPlanStep(kind="service", name=service.spec.name, action="remove")

@@ -59,6 +59,7 @@ class Project:
     db: str = "db"
     proxy: str = "none"  # takes over the route and the port, which makes the site a backend; requires virtual time
     replicas: str = "1"
+    declares_replicas: str = "yes"  # otherwise, `replicas` is the count that deploys must keep
     canary: str = "no"
     rollout: str = "none"  # the site's `update_config` without a canary: only a "delay", "safe" or "pause"
     copies: str = "0"
@@ -83,6 +84,10 @@ class Project:
     def names(self) -> dict[str, str]:
         """The name of each role's service."""
         return {role: getattr(self, role) for role in ROLES if getattr(self, role) != "none"}
+
+    @property
+    def declared_replicas(self) -> str:
+        return self.replicas if self.declares_replicas == "yes" else "1"
 
     @property
     def is_good(self) -> bool:
@@ -218,7 +223,7 @@ class Project:
 
     def _configure_site(self, service: dict) -> None:
         service["configs"] = [{"source": "app", "target": "/etc/app.conf"}]
-        service["deploy"] = {"replicas": int(self.replicas)}
+        service["deploy"] = {"replicas": int(self.replicas)} if self.declares_replicas == "yes" else {}
         safe = {"failure_action": "rollback", "order": "start-first" if self.uploads == "none" else "stop-first"}
         if self.canary == "yes":
             service["deploy"]["update_config"] = {"canary": 1, **safe}

@@ -35,6 +35,8 @@ class StackUser:
         self._interruption: Disturbance | None = None
         self._backups: dict[str, set[str]] = {}  # the rows of each volume's latest one
         self._intents = Intents()
+        self._direct_counts: set[str] = set()  # the replica counts that the site was ever scaled to
+        self._has_updated_directly = False
         self.file = Project(stack)
         self.checks = StackChecks(target, stack)
         (directory / "site").mkdir(parents=True)
@@ -91,7 +93,15 @@ class StackUser:
         require(result.code is not None, "command-returns", result.output)
         require(not re.search("Traceback|internal error", result.output), "no-traceback", result.output)
         scope.check(self._target.take_state_changes())
+        self._check_direct_changes(arguments, result)
         return result
+
+    def _check_direct_changes(self, arguments: tuple[str, ...], result: Result) -> None:
+        if "scale" in arguments or "--replicas" in arguments:
+            self._direct_counts.add(self.web_replicas())
+        self._has_updated_directly |= arguments[:2] in (("service", "update"), ("service", "rollback"))
+        if not self._has_updated_directly:
+            require("undoing direct changes" not in result.output, "undone-changes-are-real", result.output)
 
     def _scope_of(self, arguments: tuple[str, ...]) -> CommandScope:
         roles = {name: role for names in (self.file.names, self.deployed_names()) for role, name in names.items()}
@@ -301,7 +311,8 @@ class StackUser:
         migrations = self._migration_tasks()
         was_updated_directly = DIRECT_UPDATE in json.dumps([each["Spec"] for each in self.deployed().values()])
         undoes_apply = bool(contents and self.checks.revisions()[-1].get("Variables"))
-        replicas = self._web_replicas()
+        replicas = self.web_replicas()
+        running = self._running_project()
         result = self._interruptible("rollback")
         if not contents:
             return
@@ -329,14 +340,31 @@ class StackUser:
         if number in self.checks.verified:
             require(self.is_acceptable(result), "rollback-succeeds", result.output)
             target = self.checks.verified[number]
-            if undoes_apply and self._web_replicas() == replicas != target.replicas:
+            if undoes_apply and self.web_replicas() == replicas != target.replicas:
                 # Like `env apply`, its undo keeps a scaled count, which the new revision does not contain.
                 self.check_deployed(target.edit("replicas", replicas), "rollback-is-exact")
                 self.checks.verified[added["Number"]] = target
             else:
-                self.check_deployed(target, "rollback-is-exact")
+                self.check_deployed(self._expect_restored(target, running, replicas), "rollback-is-exact")
+                self.checks.verified[added["Number"]] = target
 
-    def _web_replicas(self) -> str:
+    def _running_project(self) -> Project | None:
+        """Return the current revision's project, if it was seen working and no service has left it."""
+        revisions = self.checks.revisions()
+        if not revisions or revisions[-1]["Status"] != "succeeded":
+            return None
+        return self.checks.verified.get(revisions[-1]["Number"])
+
+    def _expect_restored(self, target: Project, running: Project | None, replicas: str) -> Project:
+        """Return what a rollback to `target` must run. It keeps a count of `replicas` that was raised above both declared ones."""
+        is_kept = replicas in self._direct_counts and int(replicas or 0) > int(target.declared_replicas)
+        if running and running.web == target.web:
+            is_kept &= int(replicas or 0) > int(running.declared_replicas)
+        else:  # the model knows neither the declaration in effect, nor whether a rename is recognized
+            is_kept &= self.web_replicas() == replicas
+        return target.edit("replicas", replicas if is_kept else target.declared_replicas)
+
+    def web_replicas(self) -> str:
         web = self.deployed().get("web")
         return str(web["Spec"]["Mode"]["Replicated"]["Replicas"]) if web else ""
 
@@ -351,9 +379,13 @@ class StackUser:
         numbers = [each["Number"] for each in self.checks.revisions() if each["Number"] in self.checks.verified]
         if numbers:
             number = numbers[int(index) % len(numbers)]
+            target = self.checks.verified[number]
+            running = self._running_project()
+            replicas = self.web_replicas()
             result = self.shoal("rollback", "--to", str(number))
             require(self.is_acceptable(result), "rollback-succeeds", result.output)
-            self.check_deployed(self.checks.verified[number], "rollback-to-is-exact")
+            self.check_deployed(self._expect_restored(target, running, replicas), "rollback-to-is-exact")
+            self.checks.verified[self.checks.revisions()[-1]["Number"]] = target
 
     def _migration_tasks(self) -> set[str]:
         return {task["ID"] for task in self.checks.objects("tasks") if role_of(task["Spec"]) == "migrate"}

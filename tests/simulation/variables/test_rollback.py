@@ -84,9 +84,9 @@ def test_rollback_undoes_a_deploy_that_changed_only_a_variable(laptop: Checkout)
 
 
 @pytest.mark.parametrize("is_terminal", [False, True])
-@pytest.mark.parametrize(("way_forward", "replicas"), [("rollback --to 2 shop", 1), ("rollback --yes", 3)])
+@pytest.mark.parametrize("way_forward", ["rollback --to 2 shop", "rollback --yes"])
 def test_plain_rollback_stops_before_a_rotation_is_undone(
-    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, is_terminal: bool, way_forward: str, replicas: int
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, is_terminal: bool, way_forward: str
 ) -> None:
     laptop.shoal("env set -p shop KEY=revoked")
     release(laptop, 1)
@@ -105,7 +105,7 @@ def test_plain_rollback_stops_before_a_rotation_is_undone(
 
     laptop.shoal(way_forward)
     assert laptop.environment() == laptop.stored() == {"KEY": "revoked"}
-    assert laptop.service()["Spec"]["Mode"]["Replicated"]["Replicas"] == replicas
+    assert laptop.service()["Spec"]["Mode"]["Replicated"]["Replicas"] == 3
 
 
 @pytest.mark.parametrize("setting", USES)
