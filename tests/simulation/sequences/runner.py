@@ -19,6 +19,7 @@ from tests.simulation.sequences.follow_steps import FollowSteps
 from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.job_steps import JOB_STACK, JobSteps
+from tests.simulation.sequences.kept_steps import KeptSteps
 from tests.simulation.sequences.name_steps import NameSteps
 from tests.simulation.sequences.overlap_steps import OverlapSteps
 from tests.simulation.sequences.plan_steps import PlanSteps
@@ -43,6 +44,7 @@ STEP_GROUPS = (
     EditorSteps,
     FollowSteps,
     ImportSteps,
+    KeptSteps,
     OverlapSteps,
     ReferenceSteps,
     RemovalSteps,

@@ -143,6 +143,8 @@ SEQUENCES = {
     "rollback after a restart": f"up; {NEXT}; up; crash worker; {NEXT}; up; rollback",
     "forced restart after a rollback": "edit depends restart; up; edit dbenv next; edit fault web-crash; up",
     "abandoned release": f"up; edit replicas 3; {FAILED_MIGRATION}; edit fault none; {NEXT}; up",
+    "direct changes and releases": "spike release; spike rollback; rollback-to 1; scale 3; rollback-to 0",
+    "direct changes and failed releases": "spike fail; spike meanwhile",
     "scale after a stop": "up; stop all; scale 2",
     "followed stack": f"edit uploads path; up; push; {NEXT}; push; edit fault web-crash; push; rollback; down; heal",
     "connecting a followed stack again": "rotate-token connect; change-branch connect next",
