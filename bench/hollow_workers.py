@@ -94,6 +94,15 @@ class HollowHost:
             self._update_container(task_id, phase=ContainerPhase.EXITED, pid=0) if task_id in self._containers else None
         )
 
+    def has_stop_signal(self, task_id: str) -> bool:
+        return False
+
+    async def has_memory_for_replacements(self) -> bool:
+        return True
+
+    async def kill(self, task_id: str) -> None:
+        await self.stop(task_id)
+
     async def remove(self, task_id: str) -> None:
         self._containers.pop(task_id, None)
 

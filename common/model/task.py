@@ -11,6 +11,7 @@ from enum import StrEnum
 import msgspec
 
 from common.model.base import EPOCH, Object, Spec, Version
+from common.model.finishing import RequestDeadlines
 from common.model.network import Network
 from common.model.recorded_reason import RecordedReason, record_reason
 from common.model.service import PortConfig, TaskSpec
@@ -123,6 +124,8 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     restore_error: str = ""  # extension: why it started with files that `watch` synced into its mounts
     reload_error: str = ""  # extension: why it keeps running with outdated secrets or configs
     log_server_error: LogServerError | None = None  # extension
+    finishing: str = ""  # extension: a `Finishing`, once its stop takes longer than an ordinary one
+    was_killed: bool = False  # extension: it had not exited when its stop grace period expired
     recorded_reason: RecordedReason | None = None  # extension
     stop_reason: str = ""  # extension: the `StopReason`, if the writer of this status ended the task
 
@@ -189,6 +192,8 @@ class Task(Object, frozen=True, kw_only=True):
     - `node_wait_reason`: why it stays on a silent node (manager/loops/tasks/silence_decision.py), since `node_wait_started_at`.
     - `awaits_successor`: its node fell silent, and it is undecided whether it or a successor stays (manager/loops/tasks/handovers.py).
     - `waited_for_node`: it is waiting, or its node has only just returned, so an exit is attributed to the outage.
+    - `request_deadlines`: how long a replaced task may finish its requests (manager/state/services/finishing.py).
+    - `displaced`: its worker must kill it, because another task of its slot is finishing its work.
     - `stop_reason`: the `StopReason` for which `desired_state` first became SHUTDOWN or REMOVE (manager/state/tasks/stop_reasons.py).
     """
 
@@ -229,4 +234,6 @@ class Task(Object, frozen=True, kw_only=True):
     waited_for_node: bool = False
     awaits_successor: bool = False
     image_wait: ImageWait | None = None
+    request_deadlines: RequestDeadlines | None = None
+    displaced: bool = False
     stop_reason: str = ""

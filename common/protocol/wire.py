@@ -58,7 +58,8 @@ class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     `ready` means running, healthy and not stopping, so it receives new connections. `started` means that its container runs,
     regardless of health. `web_port` is from its TaskStatus. `target_ports` overrides the
     endpoint's ports for a task of an earlier spec version. Routes send all requests to a `preferred` task, and use the other ready
-    ones only for retries. Only one stack resolves an alias of the form STACK/NAME, as NAME.
+    ones only for retries. Only one stack resolves an alias of the form STACK/NAME, as NAME. The proxies close the task's WebSockets
+    and event streams from `closes_streams_at` on.
     """
 
     task_id: str
@@ -73,6 +74,7 @@ class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     web_port: int = 0
     target_ports: TargetPorts | None = None
     preferred: bool = False
+    closes_streams_at: datetime | None = None
 
 
 class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

@@ -161,6 +161,8 @@ def task_json(view: StoreView, task: Task) -> Json:
             awaits_successor=False,
             stop_reason=task_stop_reason(task),
             image_wait=None,
+            request_deadlines=None,
+            displaced=False,
             spec=None,
         )
     )
@@ -244,6 +246,8 @@ def _task_status_json(view: StoreView, task: Task) -> Json:
     raw.pop("ClosedPorts", None)
     raw.pop("HasWritableMount", None)
     raw.pop("UnopenedPorts", None)
+    raw.pop("Finishing", None)
+    raw.pop("WasKilled", None)
     raw.pop("RestoreError", None)
     raw.pop("ReloadError", None)
     raw.pop("LogServerError", None)

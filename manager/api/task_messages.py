@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from common.model import Node, Service, Task, TaskState, Version, VolumePlacement
+from common.model.finishing import Finishing
 from common.reasons import PORT_WAITS
 from manager.loops.tasks.restart_backoff import is_task_start_held, restart_due_at
 from manager.state.images.image_waits import find_image_wait_status
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker
 from manager.state.services.health import describe_service_wait, previous_task_error
 from manager.state.services.port_conflicts import describe_port_conflict
+from manager.state.tasks.killed_tasks import was_killed_by_update
 from manager.state.tasks.slots import is_waiting_for_node
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.volume_losses import describe_volume_loss
@@ -35,6 +37,7 @@ def task_status_message(view: StoreView, task: Task, wait_reason: Callable[..., 
         or reason
         or _port_wait_message(task)
         or _stop_wait_message(view, task)
+        or _finishing_message(view, task)
         or _port_conflict_message(view, task)
         or _data_loss_message(view, task)
     )
@@ -60,6 +63,16 @@ def _stop_wait_message(view: StoreView, task: Task) -> str:
     service = view.get(Service, task.service_id) if task.status.state is TaskState.RUNNING else None
     blocker = find_disruption_blocker(view, service, task) if service else None
     return describe_sibling_task_wait(view, service, blocker) if service and blocker else ""
+
+
+def _finishing_message(view: StoreView, task: Task) -> str:
+    if was_killed_by_update(view, task):
+        if task.displaced:
+            return "killed, because another task of its replica was finishing too"
+        return "killed, because it did not exit within its stop_grace_period"
+    if task.status.finishing and not task.status.state.terminal:
+        return "finishing its requests" if task.status.finishing == Finishing.REQUESTS else "finishing its work"
+    return ""
 
 
 def _data_loss_message(view: StoreView, task: Task) -> str:

@@ -184,6 +184,7 @@ def build_task_backend(task: Task | None, network_id: str) -> Backend | None:
         ready=_is_ready(task),
         started=_is_started(task),
         web_port=task.status.web_port,
+        closes_streams_at=task.request_deadlines.streams if task.request_deadlines else None,
     )
 
 

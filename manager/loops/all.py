@@ -30,6 +30,7 @@ from manager.loops.stacks.node_policy import NodePolicyLoop
 from manager.loops.stacks.stack_gc import StackGarbageCollector
 from manager.loops.tasks.balance import TaskRebalancer
 from manager.loops.tasks.enforcer import ConstraintEnforcer
+from manager.loops.tasks.finishing import FinishingTaskLoop
 from manager.loops.tasks.node_waits import NodeWaitLoop
 from manager.loops.tasks.orphans import OrphanedTaskLoop
 from manager.loops.tasks.reaper import TaskReaper
@@ -83,6 +84,7 @@ def create_control_loops(
         RollingUpdateLoop(ids, keep_values),
         ServiceDependencyLoop(),
         JobReleaseLoop(),
+        FinishingTaskLoop(),
         TaskRestartLoop(ids, leader_age),
         UpdateGapLoop(),
         NetworkAllocationLoop(),

@@ -31,15 +31,30 @@ WORKER_COMMANDS = {
 SERVER_WORDS = {
     "daphne", "flower", "fpm", "granian", "gunicorn", "hypercorn", "puma", "serve", "unicorn", "uvicorn", "uwsgi",
 }  # fmt: skip
+SCHEDULER_COMMANDS = {
+    "artisan schedule:run", "artisan schedule:work", "celery ... --beat", "celery ... -B", "celery ... beat", "clockwork", "cron",
+    "crond", "messenger:consume ... scheduler_default", "qcluster", "resque:scheduler", "rq ... --with-scheduler", "rq ... -s",
+    "rqscheduler", "rqworker ... --with-scheduler", "run_huey", "supercronic",
+}  # fmt: skip
 
-_WORKER_PATTERN = "|".join(sorted(WORKER_COMMANDS)).replace("... ", "(?:.* )?").replace(" ", r"\s")
-_WORKER_COMMAND = re.compile(rf"(?:^|[\s/])(?:{_WORKER_PATTERN})(?:\s|$)")
+
+def _join_commands(commands: set[str]) -> str:
+    return "|".join(sorted(commands)).replace("... ", "(?:.* )?").replace(" ", r"\s")
+
+
+_WORKER_COMMAND = re.compile(rf"(?:^|[\s/])(?:{_join_commands(WORKER_COMMANDS)})(?:\s|$)")
+_SCHEDULER_COMMAND = re.compile(rf"(?<![\w.-])(?:{_join_commands(SCHEDULER_COMMANDS)})(?![\w-])", re.DOTALL)
 _OPTION = re.compile(r"(?<!\S)-[\w-]+")
 
 
 def must_run_alone(spec: ServiceSpec) -> bool:
     """Return whether the service is certainly a data store, queue worker or scheduler. A name proves nothing: `jobs` may be a site."""
     return is_data_store(spec) or _runs_only_worker(spec)
+
+
+def runs_scheduler(spec: ServiceSpec) -> bool:
+    """Return whether any step of the command starts periodic jobs, which a second task would start again."""
+    return bool(_SCHEDULER_COMMAND.search(_command(spec)))
 
 
 def is_data_store(spec: ServiceSpec) -> bool:

@@ -137,6 +137,15 @@ class FakeHost:
             return None
         return self._update_container(task_id, phase=ContainerPhase.EXITED, exit_code=137, pid=0)
 
+    def has_stop_signal(self, task_id: str) -> bool:
+        return False
+
+    async def has_memory_for_replacements(self) -> bool:
+        return True
+
+    async def kill(self, task_id: str) -> None:
+        await self.stop(task_id)
+
     async def remove(self, task_id: str) -> None:
         await self._record_call("remove", task_id)
         self.containers.pop(task_id, None)

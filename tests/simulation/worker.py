@@ -7,6 +7,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.model import ContainerStatus, Task, TaskState, TaskStatus
+from common.model.finishing import DEFAULT_GRACE_PERIOD, OVERLAP_DELAY, Finishing
 from common.model.task import LISTENING_UNHEALTHY_MESSAGE, NetworkUse
 from common.reasons import Reason
 
@@ -33,6 +34,10 @@ class Behavior(NamedTuple):
     prepare_time: float = 0
     start_time: float = 0  # until its health check passes
     stop_time: float = 0
+    request_time: float = 0  # for which requests continue after it has been reported as finishing them
+    work_time: float = 0  # likewise, for work after the stop signal; needs a long grace period
+    has_spare_memory: bool = True
+    is_killed: bool = False  # at the end of `stop_time`
     recovery_time: float | None = None
     listening_time: float | None = None
     network_use: NetworkUse | None = None  # reported once it is running
@@ -55,6 +60,31 @@ class Transition(NamedTuple):
         return replace(task, status=replace(self.status, timestamp=timestamp, up_since=up_since, network_use=use))
 
 
+def _next_finishing_transition(task: Task, behavior: Behavior) -> Transition | None:
+    if behavior.request_time and task.request_deadlines:
+        finishing = Finishing.REQUESTS
+    elif behavior.work_time:
+        finishing = Finishing.WORK if behavior.has_spare_memory else Finishing.WORK_WITHOUT_ROOM
+    else:
+        return None
+    if task.status.finishing == finishing:
+        return None
+    due_at = None if task.status.finishing else task.updated_at + OVERLAP_DELAY
+    return Transition(replace(task.status, finishing=finishing), due_at)
+
+
+def _remaining_stop_time(task: Task, behavior: Behavior) -> float:
+    """Return the seconds from the task's last change until its exit."""
+    if task.displaced:
+        return 0
+    if behavior.request_time and task.request_deadlines:
+        allowed = (task.request_deadlines.requests - task.updated_at).total_seconds()
+        return min(behavior.request_time, max(allowed, 0))
+    if behavior.request_time:
+        return DEFAULT_GRACE_PERIOD.total_seconds()
+    return behavior.work_time if task.status.finishing else behavior.stop_time
+
+
 def next_transition(task: Task, behavior_of: Callable[[Task], Behavior]) -> Transition | None:
     state = task.status.state
     if state.order < TaskState.ASSIGNED.order or state.terminal:
@@ -74,7 +104,10 @@ def next_transition(task: Task, behavior_of: Callable[[Task], Behavior]) -> Tran
 
     if task.desired_state.order > TaskState.COMPLETE.order:
         has_started = state.order >= TaskState.STARTING.order
-        return after(behavior.stop_time if has_started else 0, TaskState.SHUTDOWN, task.updated_at)
+        if state is TaskState.RUNNING and (finishing := _next_finishing_transition(task, behavior)):
+            return finishing
+        stop_time = _remaining_stop_time(task, behavior) if has_started else 0
+        return after(stop_time, TaskState.SHUTDOWN, task.updated_at, was_killed=behavior.is_killed and has_started)
 
     fault = behavior.fault
     is_unhealthy = state is TaskState.RUNNING and not task.status.healthy

@@ -50,6 +50,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     has_lost_namespace: bool = False  # see worker/agent/containers/shared_namespaces.py
     manually_stopped: bool = False  # by a user
     stopped_by_daemon: bool = False  # possibly by the one before a restart
+    was_killed: bool = False  # when its stop grace period expired
     stopped_by_shutdown: bool = False  # of the host
     monitor_lost: bool = False  # it was killed because its conmon process had died
     exit_unknown: bool = False  # as after a power failure
@@ -72,6 +73,15 @@ class TaskContainerHost(Protocol):
 
     async def stop(self, task_id: str) -> ObservedContainer | None:
         """Stop the container with its own signal and grace period. Return None if it no longer exists."""
+
+    def has_stop_signal(self, task_id: str) -> bool:
+        """Return whether a `stop` has got as far as signaling the container."""
+
+    async def has_memory_for_replacements(self) -> bool:
+        """Return whether a second container would fit next to each one that has had its stop signal."""
+
+    async def kill(self, task_id: str) -> None:
+        """Cut a `stop` short. Raises a ShoalError if the container is not running."""
 
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> Sequence[TcpSocket]:
         """Return the container's listening sockets or its connections. The result is empty unless it is running."""

@@ -33,6 +33,7 @@ from worker.agent.containers.shared_namespaces import (
     list_sharers,
     order_sharers_first,
 )
+from worker.agent.containers.spare_memory import has_memory_for_replacements
 from worker.agent.containers.start_check import check_container_can_start, waits_for_running_task
 from worker.agent.containers.templates import build_template_context, task_name
 from worker.agent.images.accepted_images import AcceptedImageReporter
@@ -237,6 +238,17 @@ class EngineTaskHost:
         except NotFound:
             return None
 
+    def has_stop_signal(self, task_id: str) -> bool:
+        container = self._find_running(task_id)
+        return container is not None and container.state.stopped_by_daemon
+
+    async def has_memory_for_replacements(self) -> bool:
+        stopping = [each for each in self.containers.list() if each.running and each.state.stopped_by_daemon]
+        return await asyncio.to_thread(has_memory_for_replacements, stopping)
+
+    async def kill(self, task_id: str) -> None:
+        await self.containers.kill(self._container_id(task_id))
+
     async def _stop_sharers(self, owner: Container) -> None:
         """Stop the tasks in the owner's namespaces. Raises the first error, once the others have stopped."""
         if self.settings.dev or not self._sharing_tasks:
@@ -440,6 +452,7 @@ class EngineTaskHost:
             has_lost_namespace=self._namespaces.has_lost_namespace(container),
             manually_stopped=state.manually_stopped and not state.stopped_by_daemon,
             stopped_by_daemon=state.stopped_by_daemon,
+            was_killed=state.was_killed,
             stopped_by_shutdown=state.stopped_by_shutdown,
             monitor_lost=state.monitor_lost,
             exit_unknown=state.exit_unknown,

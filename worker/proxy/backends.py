@@ -13,9 +13,9 @@ from common.specs.route_checks import MAX_ROUTE_TIMEOUT
 from worker.proxy import access_rules, quoting
 from worker.proxy.cors import cors_header_rules, cors_preflight_rules
 from worker.proxy.frontends import HTTPS_ORIGIN
-from worker.proxy.layout import HELD_BACKENDS_FILE, PAGES_DIR, PREFERRED_SERVERS_MAP
+from worker.proxy.layout import HELD_BACKENDS_FILE, PAGES_DIR, PREFERRED_SERVERS_MAP, STREAMS_TABLE
 from worker.proxy.log_records import LOG_DIRECTIVE
-from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.plan import ProxyConfigPlan, basic_auth_userlist_id
 from worker.proxy.retries import http_server_options, retry_rules
 from worker.proxy.sites import ProxySite, ServiceBackendPool
 from worker.proxy.slots import FREE_SLOT, HAProxyServerSlot
@@ -55,6 +55,7 @@ def render_http_backend(
             *_hold_rules(site),
             *_rewrite_rules(route),
             *_response_rules(plan, route),
+            *_stream_rules(route),
             *_transport_rules(route),
             *retry_rules(plan, route),
             *_server_lines(plan, site, servers),
@@ -153,6 +154,18 @@ def _response_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
     if route.hsts:
         yield f"  http-after-response set-header Strict-Transport-Security max-age={_HSTS_MAX_AGE} if {_IS_HTTPS}"
     yield from _header_rules("http-after-response", route.headers)
+
+
+def _stream_rules(route: WebRoute) -> Iterator[str]:
+    """Yield rules that list a connection for as long as it carries a WebSocket or an event stream (worker/proxy/streams.py).
+
+    There are only three stick counters. If basic authentication has taken this one, streams are left out of the latency histogram.
+    """
+    counter = "sc2" if basic_auth_userlist_id(route) else "sc1"
+    is_stream = "{ status 101 } || { res.hdr(content-type) -m beg -i text/event-stream }"
+    yield f"  http-response set-var(txn.stream_port) bc_src_port if {is_stream}"
+    key = "bc_dst,concat(/,txn.stream_port)"
+    yield f"  http-response track-{counter} {key} table {STREAMS_TABLE} if {{ var(txn.stream_port) -m found }}"
 
 
 def _transport_rules(route: WebRoute) -> Iterator[str]:

@@ -24,6 +24,7 @@ from worker.proxy.layout import (
     PASSTHROUGH_MAP,
     PROBE_SOCKET,
     ROUTES_MAP,
+    STREAMS_TABLE,
     TLS_SOCKET,
     TRUSTED_PROXIES_FILE,
 )
@@ -65,6 +66,7 @@ def render_frontends(plan: ProxyConfigPlan) -> Iterator[str]:
         yield _optional_header_frontend(plan) if plan.settings.proxy_protocol else _health_frontend(plan)
         yield _health_backend()
     yield latency.TABLE_BACKEND
+    yield f"backend {STREAMS_TABLE}\n  stick-table type string len 48 size 1m expire 10s store conn_cur"
     yield _default_backend()
     yield _successor_backend(plan)
 

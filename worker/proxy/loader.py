@@ -30,6 +30,7 @@ from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, tls_hostnames
 from worker.proxy.process import HAProxyProcesses
 from worker.proxy.sites import ProxySite
 from worker.proxy.slots import ServerSlots
+from worker.proxy.streams import ProxyStreams
 from worker.proxy.version import HAProxyVersion, check_haproxy_version
 
 if TYPE_CHECKING:
@@ -48,12 +49,14 @@ class ProxyConfigLoader:
         ca_dir: Path,
         access_log: AccessLog,
         counters: RouteRequestCounters,
+        streams: ProxyStreams,
     ) -> None:
         self._processes = processes
         self._sockets = sockets
         self._ca_dir = ca_dir
         self._access_log = access_log
         self._counters = counters
+        self._streams = streams
         self.haproxy_version: HAProxyVersion | None = None  # None until `check_version` has succeeded
         self._passed_generation = 0  # generation of the sockets passed to the active process
         self.clear()
@@ -187,7 +190,11 @@ class ProxyConfigLoader:
     async def _start_process(self) -> None:
         with self._access_log.open_pipe() as pipe:
             descriptors = {**self._sockets.fds_by_variable(), LOG_FD_VARIABLE: pipe}
-            await self._processes.start_and_drain_previous(descriptors, self._counters.checkpoint)
+            await self._processes.start_and_drain_previous(descriptors, self._read_outgoing_process)
+
+    async def _read_outgoing_process(self) -> None:
+        await self._streams.save_before_handover()
+        await self._counters.checkpoint()
 
 
 def log_new_route_errors(errors: Mapping[str, str], known: Mapping[str, str]) -> None:

@@ -41,6 +41,7 @@ from worker.proxy.saved_setting import SavedSetting
 from worker.proxy.servers import ProxyServers
 from worker.proxy.sites import ProxySite, TaskWeights, find_held_sites, find_preferred_addresses
 from worker.proxy.spare_backends import HAProxyBackendAllocator
+from worker.proxy.streams import ProxyStreams
 from worker.proxy.traffic import ProxyTraffic
 from worker.proxy.version import HAProxyVersion
 
@@ -126,7 +127,8 @@ class WebProxy:
         self.processes = HAProxyProcesses(directory, self._on_process_exit)
         self.counters = RouteRequestCounters(self.processes)
         self.notable_requests = NotableRequestLog(ca_dir / NOTABLE_REQUESTS_FILE)
-        self.loader = ProxyConfigLoader(self.processes, self._sockets, ca_dir, access_log, self.counters)
+        self._streams = ProxyStreams(self.processes)
+        self.loader = ProxyConfigLoader(self.processes, self._sockets, ca_dir, access_log, self.counters, self._streams)
         self.traffic = ProxyTraffic(self.processes)
         self.failures = RequestFailureMonitor(self.processes)
         self.task_responses = TaskResponseCounter(self.processes, self.failures)
@@ -153,6 +155,7 @@ class WebProxy:
             self._dashboard_hostname = settings.dashboard_hostname
         if assigned != self._assigned:
             self._assigned = assigned
+            self._streams.set_endpoints(assigned[0])
             self._desired_version += 1
             self._changed.set()
 
@@ -207,6 +210,7 @@ class WebProxy:
             group.create_task(
                 run_with_restarts("web connections", self._servers.release_removed_tasks), name="web connections"
             )
+            group.create_task(run_with_restarts("web streams", self._streams.run), name="web streams")
             read_log = partial(self._access_log.run, self._observe_request)
             group.create_task(run_with_restarts("web access log", read_log), name="web access log")
             group.create_task(run_with_restarts("web failures", self.failures.run), name="web failures")

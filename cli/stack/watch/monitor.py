@@ -21,6 +21,7 @@ from cli.service.health import (
 from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
 from cli.stack.watch.changes import StackWatch
+from cli.stack.watch.killed_tasks import warn_about_killed_tasks
 from cli.stack.watch.progress import RevisionConvergence, read_progress
 from cli.stack.watch.progress_log import ProgressLog
 from cli.stack.watch.task_logs import SlowStartLogs
@@ -161,6 +162,7 @@ class DeploymentMonitor:
             if is_decided or (timeout and self._client.clock.monotonic() - started_at > timeout):
                 break
         lines.finish()
+        self._warn_about_killed_tasks()
 
         pending = [name for name in pending if not self._only_awaits_removed_replicas(name)]
         if failed and (strict or any(self._convergence[name].has_update_failed for name in failed)):
@@ -191,12 +193,17 @@ class DeploymentMonitor:
             if (failed or blocked == awaited) and not self._is_rolling_back(states):
                 break
         lines.finish()
+        self._warn_about_killed_tasks()
 
         if failed:
             raise self.describe_failure(_with_started_failures(failed, states), states)
         if blocked:
             raise self.describe_failure(blocked, states, f"services could not start for {BLOCKED_START_TIMEOUT:g}s:")
         _warn_about_failures(states)
+
+    def _warn_about_killed_tasks(self) -> None:
+        """A deploy that changes nothing keeps the revision, whose kills were reported before."""
+        warn_about_killed_tasks({key: self._services[key] for key in self._replaced_services & self._services.keys()})
 
     def _only_awaits_removed_replicas(self, name: str) -> bool:
         """As in Compose, the time that they take to stop does not make a deploy time out."""

@@ -1,8 +1,10 @@
 """Replaces a task that has exited, or whose node is lost, drained or shutting down, with a successor in the same slot.
 
-The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped and the restart delay
-(manager/loops/tasks/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled
-until then. After a boot, it also waits for its dependencies (manager/state/services/boot_order.py).
+The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped or are only finishing
+(manager/state/services/finishing.py), and the restart delay (manager/loops/tasks/restart_backoff.py) has expired. If the predecessor failed
+during preparation, the successor is not even scheduled until then.
+
+After a boot, it also waits for its dependencies (manager/state/services/boot_order.py).
 
 On a drained node, a healthy task first waits until a suitable node has its image (manager/loops/images/drain_images.py). A task of a
 start-first service then keeps running until its successor is healthy.
@@ -40,6 +42,7 @@ from manager.scheduling.scheduler.evacuation import must_evacuate_task
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD, find_booting_dependency
 from manager.state.services.dependencies import is_update_in_progress
 from manager.state.services.disruption import is_running_healthy
+from manager.state.services.finishing import find_awaited_predecessors
 from manager.state.services.stable_version import runs_fallback_version
 from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.task_condition import slow_start_deadline
@@ -78,6 +81,7 @@ _standby_report = attrgetter("standby_pulls", "standby_errors", "standby_version
 
 DRAIN_POLL_INTERVAL = timedelta(seconds=1)  # while a task on a drained node waits for its replacement
 IMAGE_POLL_INTERVAL = timedelta(seconds=5)  # while it waits for an image, in case other nodes become suitable
+FINISHING_POLL_INTERVAL = timedelta(seconds=1)  # while a task waits for a predecessor that is slow to stop
 BOOT_POLL_INTERVAL = timedelta(seconds=0.5)  # while a task waits for a dependency after a boot
 
 
@@ -457,7 +461,11 @@ def _start_when_due(
         yield Requeue(f"slot:{slot_key(task)}", view.now + BOOT_POLL_INTERVAL)
         return
     predecessors = [other for other in tasks if not should_task_run(other) and other.created_at <= task.created_at]
-    if not all(is_task_stopped(view, other) or is_presumed_lost(view, service, other) for other in predecessors):
+    running = [each for each in predecessors if not is_task_stopped(view, each)]
+    running = [each for each in running if not is_presumed_lost(view, service, each)]
+    if awaited := find_awaited_predecessors(view, service, running, task):
+        if any(each.status.finishing for each in awaited):
+            yield Requeue(f"slot:{slot_key(task)}", view.now + FINISHING_POLL_INTERVAL)
         return
     if not task.consecutive_restarts and predecessors and _exited_unprompted(predecessors[-1], task):
         task = replace(task, consecutive_restarts=1)  # created by an older release that did not count restarts
@@ -485,7 +493,7 @@ def _affects_slot(change: ObjectChange) -> bool:
     before, after = change.as_tasks()
     if before and after and after.consecutive_restarts < before.consecutive_restarts:
         return True  # a deploy has reset the backoff
-    if before and after and before.image_wait != after.image_wait:
+    if before and after and (before.image_wait, before.status.finishing) != (after.image_wait, after.status.finishing):
         return True
     if before and after and is_handing_over(before) != is_handing_over(after):
         return True

@@ -109,12 +109,16 @@ class TaskRebalancer(TaskCreatingLoop):
         elif task.status.state.order < TaskState.ASSIGNED.order:
             if not old_active or view.now > task.created_at + SCHEDULING_TIMEOUT:
                 yield remove_task(task, StopReason.REBALANCE_ABORTED)  # its slot can then be filled on any node
-        elif old is None or old.status.state.terminal or (not old_active and is_task_stopped(view, old)):
+        elif old is None or old.status.state.terminal or (not old_active and _has_left(view, old)):
             del self._moving[replacement.id]
         elif old_active and _is_stable(view, task):
             yield shut_down_task(old, StopReason.REBALANCED)
         elif old_active and view.now > task.created_at + STARTUP_TIMEOUT:
             yield remove_task(task, StopReason.REBALANCE_ABORTED)
+
+
+def _has_left(view: StoreView, task: Task) -> bool:
+    return is_task_stopped(view, task) or bool(task.status.finishing)
 
 
 def _schedule_automatic_rebalance(view: StoreView, cluster: Cluster) -> Iterator[Change]:

@@ -21,6 +21,7 @@ from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.loops.updates.handover import expects_freed_resources, is_prepared
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
+from manager.state.services.finishing import is_finishing
 from manager.state.services.policy import declared_update, serves_requests, service_policy
 from manager.state.services.stable_version import runs_fallback_version
 from manager.state.services.task_condition import (
@@ -126,7 +127,9 @@ class Rollout:
             for tasks in group_by_slot(tasks).values()
             if any(map(should_task_run, tasks)) or is_slot_finished(service, tasks)
         ]
-        self._last_stopped_at = None if any(map(_is_preparing_replacement, slots)) else _last_stop_time(view, tasks)
+        self._last_stopped_at = (
+            None if any(map(_is_preparing_replacement, slots)) else _last_stop_time(view, service, tasks)
+        )
         self.slots = [*map(self._slot_progress, slots)]
 
     @cached_property
@@ -459,9 +462,9 @@ def _find_loading_tasks(view: StoreView, service: Service, tasks: Sequence[Task]
     return loading
 
 
-def _last_stop_time(view: StoreView, tasks: Sequence[Task]) -> datetime | None:
+def _last_stop_time(view: StoreView, service: Service, tasks: Sequence[Task]) -> datetime | None:
     """Return when the service's last task stopped, or None while one is still stopping and may free resources."""
-    retired = [task for task in tasks if not should_task_run(task)]
+    retired = [task for task in tasks if not should_task_run(task) and not is_finishing(view, service, task)]
     if not all(is_task_stopped(view, task) for task in retired):
         return None
     return max((task.status.timestamp for task in retired), default=EPOCH)

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from common.compose.names import STACK_LABEL
 from common.compose.sidecars import list_group_owner_names
 from common.model import EPOCH, Node, Service, Task, TaskState, VolumePlacement, VolumeState
+from common.model.finishing import Finishing
 from common.model.volume_placement import MOVE_BLOCKED
 from manager.scheduling.scheduler.balance import has_local_data, is_task_pinned
 from manager.scheduling.scheduler.filters import is_schedulable, node_filters_for_task
@@ -243,7 +244,7 @@ def _is_task_leaving(view: StoreView, task: Task) -> bool:
     slot_tasks = view.find(Task, "slot", slot_key(task))
     successors = [other for other in slot_tasks if should_task_run(other) and other.node_id != task.node_id]
 
-    if is_task_stopped(view, task):
+    if is_task_stopped(view, task) or task.status.finishing == Finishing.REQUESTS:
         if _loses_quorum(view, task.node_id):
             return any(_is_starting(view, service, other) for other in successors)
         return any(map(_is_preparing, successors))  # this node may be the only source of the image

@@ -43,6 +43,7 @@ from manager.stacks.services.rerun import (
 from manager.state.images import pull_credentials
 from manager.state.lookup import node_name
 from manager.state.scoped_view import caller_owns_name, view_for_caller
+from manager.state.services.finishing import describe_update_order
 from manager.state.services.network_names import SpecOrigin, without_name_scopes
 from manager.state.services.policy import active_update_policy, has_inferred_order, with_policy
 from manager.state.services.port_claims import renew_port_claim
@@ -468,7 +469,7 @@ def _with_restarts(view: StoreView, step: DeployPlanStep, old: Service, new: Ser
         restarts=restarts,
         canary_tasks=canaries if canaries < restarts else 0,
         order=expected.order,
-        order_reason=expected.reason,
+        order_reason=describe_update_order(view, new, expected, tasks),
         previous_order="" if previous == expected.order else previous,
         failure_action=active_update_policy(new).failure_action,
         restart_causes=_find_restart_causes(view, old, new) or ["an unfinished update"],

@@ -26,6 +26,7 @@ from manager.state.services.dependencies import (
     resolve_dependency,
 )
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker, is_task_stuck
+from manager.state.services.finishing import describe_predecessor_wait
 from manager.state.services.port_conflicts import check_port_reachability
 from manager.state.services.stop_order import describe_stop_wait
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
@@ -441,7 +442,8 @@ def _describe_pending_task(view: StoreView, service: Service) -> str:
         return ""
     if task.status.reason == Reason.AWAITS_NODE_REPORTS:
         return task.status.message
-    return _describe_promise_wait(view, service, task) or _PROGRESS_MESSAGES.get(task.status.state, "")
+    wait = _describe_promise_wait(view, service, task) or describe_predecessor_wait(view, service, task)
+    return wait or _PROGRESS_MESSAGES.get(task.status.state, "")
 
 
 def _describe_promise_wait(view: StoreView, service: Service, task: Task) -> str:

@@ -17,7 +17,7 @@ from common.model.service import Reservation
 from common.model.service_policy import START_FIRST, STOP_FIRST, ServicePolicy, UpdatePolicy
 from common.specs.devices import NVIDIA_RUNTIME
 from common.specs.rollout_config import declared_config
-from manager.state.software import must_run_alone
+from manager.state.software import is_data_store, must_run_alone, runs_scheduler
 from manager.state.tasks.specs import host_mode_ports, is_rolling_back, is_trying_rotated_values, route_ports
 from manager.state.volumes.slot_pins import has_pinned_ports
 
@@ -149,15 +149,52 @@ def serves_requests(service: Service) -> bool:
 
 def find_overlap_obstacle(spec: ServiceSpec) -> str:
     """Return why two tasks of the service do not run together by default, or ""."""
-    template = spec.task_template
-    container = template.container_spec or ContainerSpec()
     is_guarded = runtime_policy(spec.labels).guards_updates
     if not is_guarded and not (spec.web and route_ports(spec)):  # Docker's clients do not set `web`
         return "it has Swarm's defaults"
-    if any(not mount.read_only and mount.type not in ("tmpfs", "image") for mount in container.mounts):
+    if _has_writable_mount(spec):
         return "it has a writable mount"
     if is_guarded and must_run_alone(spec):
         return "it is a data store, queue worker or scheduler"
+    return _find_resource_obstacle(spec)
+
+
+def find_early_start_obstacle(spec: ServiceSpec, *, rollback: bool = False) -> str:
+    """Return why a stop-first replacement must not start while the old task finishes its work, or "".
+
+    It may if the service stops first only because it has no port, or is a queue worker.
+    """
+    policy = runtime_policy(spec.labels)
+    if not policy.guards_updates:
+        return "it has Swarm's defaults"
+    if policy.replaces_despite_failure:
+        return "the node is for development"
+
+    declared = declared_config(spec, spec.rollback_config).order if rollback else ""
+    if (declared or declared_update(spec).order) == STOP_FIRST:
+        return "it sets order: stop-first"
+    resolved = _resolve_rollback(spec) if rollback else _resolve_update(spec)
+    if resolved.order == START_FIRST:
+        return "it normally starts first"
+
+    if has_pinned_ports(spec):
+        return "it has a node-local port"
+    if _has_writable_mount(spec):
+        return "it has a writable mount"
+    if is_data_store(spec):
+        return "it is a data store"
+    if runs_scheduler(spec):
+        return "it is a scheduler"
+    return _find_resource_obstacle(spec)
+
+
+def _has_writable_mount(spec: ServiceSpec) -> bool:
+    container = spec.task_template.container_spec or ContainerSpec()
+    return any(not mount.read_only and mount.type not in ("tmpfs", "image") for mount in container.mounts)
+
+
+def _find_resource_obstacle(spec: ServiceSpec) -> str:
+    template = spec.task_template
     if spec.one_by_one or host_mode_ports(spec) or _has_exclusive_resources(template):
         return "it has a host-mode port, a device, a static address or ordered_start"
     if _needs_spare_capacity(template):

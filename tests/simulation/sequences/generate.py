@@ -225,6 +225,7 @@ class _Generator:
         self._is_virtual = is_virtual
         self._builds = is_virtual and seed % 7 == 3
         self._has_proxy = is_virtual and seed % 6 == 5
+        self._stops_slowly = is_virtual and seed % 11 == 4
         self._imports = is_virtual and seed % 11 in (1, 6)
         self._upgrades = is_virtual and seed % 11 in (2, 9)
         self._uses_editor = is_virtual and seed % 13 in (8, 11)
@@ -250,6 +251,8 @@ class _Generator:
             steps.append(f"edit storage {self._choose('host', 'anonymous')}")
         elif self._reads_host_path:
             steps.append("edit storage readonly")
+        if self._stops_slowly:
+            steps.append("edit slow_stops yes")
         if self._has_proxy:
             steps.append("edit proxy proxy")
         if self._builds:

@@ -71,6 +71,7 @@ class Project:
     health: str = "yes"  # whether the site has a health check
     job: str = "no"  # whether the migration is a Swarm job
     build: str = "no"  # whether all images but that of db are built, which requires virtual time
+    slow_stops: str = "no"  # whether web has long requests and the worker long jobs, which requires virtual time
     network: str = "default"
     depends: str = "yes"
     fault: str = "none"  # ROLE-crash, ROLE-unhealthy (it listens), ROLE-hang (it does not) or ROLE-slow
@@ -195,6 +196,8 @@ class Project:
                 "database": f"{self.volume}:/extra:ro",
             }
             service.setdefault("volumes", []).append(mounts[self.storage])
+        if role in ("web", "worker") and self.slow_stops == "yes":
+            service["stop_grace_period"] = "1m"
         if role == "migrate" and self.job == "yes":
             service["deploy"] = {"mode": "replicated-job"}
         if container.secret:

@@ -101,6 +101,7 @@ SEQUENCES = {
     "stops before resetting values": "up; " + "; ".join(f"variable apply {value}; rollback" for value in range(1, 6)),
     "stops before new volumes": "up; edit volume data2; push; edit uploads web; up; down; edit uploads path; up",
     "stored yes": "up; strict off; edit volume data2; up; variable apply 1; rollback; uncommitted env",
+    "slow stops": "edit slow_stops yes; up; edit release next; up; edit release next; up; edit uploads shared; up; down",
     "uncommitted edits": "uncommitted env; uncommitted secret; rollback; heal",
     "overlapping deploys": "edit build yes; overlap commit; edit build no; edit uploads path; overlap edit",
     "renamed checkout": "rename-checkout host; rename-checkout directory; rollback; heal",

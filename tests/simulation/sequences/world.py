@@ -20,6 +20,7 @@ from common.model import (
     Volume,
     VolumePlacement,
 )
+from common.model.finishing import Finishing, can_outlast_overlap_delay
 from common.model.node import NodeShutdown, NodeSpec, NodeStatus
 from common.model.shared import Platform
 from common.model.slot_pin import PATH_NON_EMPTY
@@ -53,6 +54,7 @@ NODES = ["node0", "node1", "node2"]
 STARTED = (TaskState.STARTING, TaskState.RUNNING)
 SYNC_TIME = timedelta(seconds=6)
 MAX_BATCHES = 200  # without time passing
+FINISHING_TIME = 15  # seconds
 NODE_DOWN_AFTER = 15  # seconds
 EVACUATION_TIME = 90  # seconds
 OLDER_ERRORS = {  # of version 0.3.0
@@ -179,10 +181,19 @@ class World(Simulation):
             return Behavior()  # it was removed before its node received it, so it never gets a container
         behavior = behavior_of(self.container(task), task_spec(self.view, task).container_spec.healthcheck is not None)
         behavior = behavior._replace(network_use=self._network_use(task))
+        behavior = self._with_slow_stop(task, behavior)
         fault = behavior.fault
         if task.node_id in self.older_nodes and fault and fault.reason:
             return behavior._replace(fault=fault._replace(error=OLDER_ERRORS[fault.reason], reason=""))
         return behavior
+
+    def _with_slow_stop(self, task: Task, behavior: Behavior) -> Behavior:
+        is_replaced = task.stop_reason in (StopReason.UPDATE, StopReason.ROLLBACK)
+        if not is_replaced or not can_outlast_overlap_delay(task_spec(self.view, task)):
+            return behavior
+        if self.container(task).role == "worker":
+            return behavior._replace(work_time=FINISHING_TIME)
+        return behavior._replace(request_time=FINISHING_TIME) if task.request_deadlines else behavior
 
     def _network_use(self, task: Task) -> NetworkUse | None:
         """Every long-running container listens, as a worker does for its metrics."""
@@ -269,6 +280,7 @@ class World(Simulation):
     def _start_container(self, task: Task) -> None:
         container = self.container(task)
         self.started.append(container)
+        self._check_finishing_neighbors(task)
         if not container.volume:
             return
         self._deliver_files(task, is_starting=True)
@@ -277,6 +289,17 @@ class World(Simulation):
         volume = self.volume_of(task)
         volume.write_rows(task.node_id, volume.read_rows(task.node_id))
         self._schedule_sync()
+
+    def _check_finishing_neighbors(self, task: Task) -> None:
+        """On its node, a task starts next to at most one task of its slot that has outlasted its signal, and only without data."""
+        place = (task.service_id, task.slot, task.node_id)
+        neighbors = (
+            each for each in self.running_tasks.values() if (each.service_id, each.slot, each.node_id) == place
+        )
+        working = [self.container(each) for each in neighbors if each.status.finishing == Finishing.WORK]
+        if working:
+            has_data = self.container(task).volume or working[0].volume
+            require(len(working) == 1 and not has_data, "one-finishing-task", working)
 
     def _deliver_files(self, task: Task, *, is_starting: bool) -> None:
         """Stand in for worker/agent/paths/project_mounts.py."""

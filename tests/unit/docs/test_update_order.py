@@ -12,6 +12,7 @@ LISTS = {
     "Ports": software.DATA_STORE_PORTS,
     "Proxy words": software.PROXY_WORDS,
     "Worker commands": software.WORKER_COMMANDS,
+    "Scheduler commands": software.SCHEDULER_COMMANDS,
     "Server words": software.SERVER_WORDS,
 }
 

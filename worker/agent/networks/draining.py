@@ -5,7 +5,8 @@ itself reported a restart. It asks the manager (wire.Drain) whether all other no
 response within DRAIN_TIMEOUT, the task is stopped anyway.
 
 Requests in progress are counted in the task's own network namespace, which covers the proxies of all nodes, including replaced
-HAProxy processes. The proxies close their idle connections to the task (worker/proxy/servers.py).
+HAProxy processes. The proxies close their idle connections to the task (worker/proxy/servers.py). If the task has
+`request_deadlines`, its requests may outlast the grace period, and the proxies close its streams instead (worker/proxy/streams.py).
 
 On a connection from another service or a published port, idleness looks like a slow response. With `start-first`, waiting delays no
 client, so those connections get up to CONNECTION_DRAIN_TIMEOUT to close. Otherwise they get VIP_DRAIN_TIME. The application finishes the
@@ -17,14 +18,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
-from ipaddress import ip_interface
+from ipaddress import IPv4Interface, IPv6Interface, ip_interface
 
 from common.aio.singleflight import Singleflight
 from common.compose.runtime_policy import runtime_policy
-from common.model import SECOND, Task
+from common.model import Task
+from common.model.finishing import grace_period
 from common.net.tcp_sockets import CLOSE_WAIT, ESTABLISHED, FIN_WAIT1, SYN_RECEIVED, TcpSocket
 from common.protocol import wire
-from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
 
 DRAIN_TIMEOUT = 6.0  # seconds; longer than managers take to respond
 REQUEST_POLL_INTERVAL = 0.1  # seconds
@@ -42,8 +43,7 @@ SocketFilter = Callable[[TcpSocket], bool]
 
 def request_wait_limit(task: Task, endpoints: Iterable[wire.ServiceEndpoint], timeout: int | None = None) -> float:
     """Return how many seconds a stopping task's requests may take: a user's stop `timeout`, or else its stop grace period."""
-    grace = task.spec.container_spec.stop_grace_period if task.spec and task.spec.container_spec else None
-    limit = DEFAULT_STOP_TIMEOUT if grace is None or grace < 0 else grace / SECOND
+    limit = grace_period(task.spec).total_seconds()
     if timeout is not None and timeout >= 0:
         limit = timeout
     is_held = any(endpoint.service_id == task.service_id and endpoint.awaits_replacement for endpoint in endpoints)
@@ -74,6 +74,20 @@ async def wait_for_requests(task: Task, ports: Collection[int], list_connections
     await _wait_until_closed(is_request, list_connections, limit)
 
 
+async def wait_for_proxied_requests(
+    task: Task, ports: Collection[int], list_connections: ListSockets, limit: float
+) -> None:
+    """Like `wait_for_requests`, but ignore the clients of a port that is published too, whose connections may be idle."""
+    is_routed = _build_route_filter(task, ports)
+    networks = [interface.network for interface in _list_ingress_interfaces(task)]
+
+    def is_request(connection: TcpSocket) -> bool:
+        is_from_proxy = any(connection.remote_address in network for network in networks)
+        return connection.state in _ACTIVE_STATES and is_from_proxy and is_routed(connection)
+
+    await _wait_until_closed(is_request, list_connections, limit)
+
+
 async def wait_for_connections(
     task: Task, route_ports: Collection[int], list_listeners: ListSockets, list_connections: ListSockets
 ) -> None:
@@ -91,9 +105,13 @@ async def wait_for_connections(
     await _wait_until_closed(is_from_client, list_connections, CONNECTION_DRAIN_TIMEOUT - VIP_DRAIN_TIME)
 
 
-def _build_route_filter(task: Task, ports: Collection[int]) -> SocketFilter:
+def _list_ingress_interfaces(task: Task) -> list[IPv4Interface | IPv6Interface]:
     ingress = (a for a in task.networks_attachments if a.network and a.network.spec.ingress)
-    interfaces = [ip_interface(address) for attachment in ingress for address in attachment.addresses]
+    return [ip_interface(address) for attachment in ingress for address in attachment.addresses]
+
+
+def _build_route_filter(task: Task, ports: Collection[int]) -> SocketFilter:
+    interfaces = _list_ingress_interfaces(task)
     addresses = {interface.ip for interface in interfaces}
 
     def is_routed(connection: TcpSocket) -> bool:

@@ -47,7 +47,7 @@ class TaskAgent:
         self._reconciler = TaskReconciler(containers)
         self._assignments = Assignments()
         self._executor = TaskActionExecutor(
-            host, group, lambda: self._assignments, self._on_action_done, wait_drained, metrics
+            host, group, lambda: self._assignments, self._on_action_done, wait_drained, metrics, self._report_finishing
         )
         self._port_watcher = PortWatcher(
             self._expected_ports,
@@ -90,6 +90,10 @@ class TaskAgent:
 
     def _report_closed_ports(self, task_id: str, closed: ClosedPorts | None) -> None:
         self._reconciler.record_closed_ports(task_id, closed)
+        self._outbox.put(self._reconciler.take_status_changes())
+
+    def _report_finishing(self, task_id: str, finishing: str) -> None:
+        self._reconciler.record_finishing(task_id, finishing)
         self._outbox.put(self._reconciler.take_status_changes())
 
     async def watch_network_use(self) -> None:

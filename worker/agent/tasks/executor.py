@@ -20,6 +20,7 @@ from structlog.contextvars import bound_contextvars
 from common.aio.backoff import Backoff
 from common.aio.supervise import describe_failure
 from common.errors import ShoalError, leaf_exceptions
+from common.model.finishing import request_finish_time
 from common.model.task import UNIX_SOCKET_PORT
 from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
@@ -32,10 +33,12 @@ from worker.agent.networks.draining import (
     request_wait_limit,
     should_wait_for_connections,
     wait_for_connections,
+    wait_for_proxied_requests,
     wait_for_requests,
 )
 from worker.agent.readiness.readiness import UNIX_LISTENER
 from worker.agent.tasks.actions import TaskAction, TaskActionKind, TaskActionResult
+from worker.agent.tasks.finishing import FinishingWatcher
 from worker.host.registry_errors import PullDenied
 from worker.network.services.bound_ports import find_bound_listeners
 
@@ -50,6 +53,7 @@ log = structlog.get_logger()
 class TaskActionExecutor:
     """Runs actions in the caller's TaskGroup and passes each result to `report`.
     `wait_drained` is awaited before a task is stopped. It returns once no new connections are routed to the task.
+    `report_finishing` gets the ID and the `Finishing` state of a task whose stop takes long.
     """
 
     host: TaskContainerHost
@@ -58,6 +62,7 @@ class TaskActionExecutor:
     report: Callable[[TaskActionResult], None]
     wait_drained: Callable[[], Awaitable[None]]
     metrics: SessionMetrics = field(default_factory=SessionMetrics)
+    report_finishing: Callable[[str, str], None] = lambda _task_id, _finishing: None
 
     def __post_init__(self) -> None:
         self._start_slots = asyncio.Semaphore(STARTS_PER_CPU * (os.cpu_count() or 1))
@@ -73,9 +78,9 @@ class TaskActionExecutor:
 
     async def _execute_and_report(self, action: TaskAction) -> None:
         if action.kind is TaskActionKind.STOP:
-            await self.wait_drained()
-            await self.wait_for_requests(action.task_id, action.ports)
-        if action.kind in (TaskActionKind.STOP, TaskActionKind.REMOVE):
+            self.report(TaskActionResult(action=action, observed=await self._drain_and_stop(action)))
+            return
+        if action.kind is TaskActionKind.REMOVE:
             self.report(TaskActionResult(action=action, observed=await self._retry_until_done(action)))
             return
         if action.kind is TaskActionKind.DELIVER:
@@ -100,6 +105,33 @@ class TaskActionExecutor:
             self.report(TaskActionResult(action=action, error=message, reason=Reason.PULL_DENIED if is_denied else ""))
         else:
             self.report(TaskActionResult(action=action, observed=observed))
+
+    async def _drain_and_stop(self, action: TaskAction) -> ObservedContainer | None:
+        task_id = action.task_id
+        watcher = FinishingWatcher(
+            lambda: self.assignments().tasks.get(task_id), partial(self.report_finishing, task_id)
+        )
+        await self.wait_drained()
+
+        async with asyncio.TaskGroup() as group:
+            requests = group.create_task(self._finish_requests(task_id, action.ports), name=f"requests of {task_id}")
+            deadline = group.create_task(watcher.wait_for_request_deadline(), name=f"deadline of {task_id}")
+            await asyncio.wait((requests, deadline), return_when=asyncio.FIRST_COMPLETED)
+            requests.cancel()
+            deadline.cancel()
+
+            work = group.create_task(watcher.watch_work(self.host), name=f"work of {task_id}")
+            observed = await self._retry_until_done(action)
+            work.cancel()
+        return observed
+
+    async def _finish_requests(self, task_id: str, ports: Sequence[int]) -> None:
+        await self.wait_for_requests(task_id, ports)
+        task = self.assignments().tasks.get(task_id)
+        if task is not None and task.request_deadlines is not None:
+            list_connections = partial(self._list_sockets, task_id, listening=False)
+            limit = request_finish_time(task.spec).total_seconds()
+            await wait_for_proxied_requests(task, ports, list_connections, limit)
 
     async def _deliver_files(self, action: TaskAction) -> TaskActionResult:
         assert action.task is not None

@@ -191,6 +191,12 @@ class TaskReconciler:
         if self.has_visible_sockets(task_id) and (tracked := self._tasks[task_id]).status.closed_ports != closed:
             self._set_status(task_id, tracked, msgspec.structs.replace(tracked.status, closed_ports=closed))
 
+    def record_finishing(self, task_id: str, finishing: str) -> None:
+        tracked = self._tasks[task_id]
+        is_running = tracked.task is not None and tracked.status.state is TaskState.RUNNING
+        if is_running and tracked.status.finishing != finishing:
+            self._set_status(task_id, tracked, msgspec.structs.replace(tracked.status, finishing=finishing))
+
     def list_networked_tasks(self) -> list[str]:
         return [task_id for task_id, tracked in self._tasks.items() if tracked.reports_network_use]
 

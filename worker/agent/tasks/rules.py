@@ -550,6 +550,8 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         port_status=PortStatus(ports=list(observed.ports)) if observed.ports else None,
         network_use=tracked.status.network_use,
         unopened_ports=tracked.status.unopened_ports,
+        finishing="" if state.terminal else tracked.status.finishing,
+        was_killed=observed.was_killed and state.terminal,
         web_port=observed.web_port,
         hostname=hostname_to_report(tracked.task, observed.hostname),
         dns_name=observed.dns_name if tracked.task and tracked.task.networks_attachments else "",

@@ -114,6 +114,7 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     restart_count: int = 0
     manually_stopped: bool = False
     stopped_by_daemon: bool = False  # the manual stop was the daemon's own decision, not a user's
+    was_killed: bool = False  # its stop grace period expired
     stopped_by_shutdown: bool = False
     has_input_ended: bool = False  # see `stopping.end_input`
     monitor_lost: bool = False  # see ExitStatus

@@ -49,6 +49,7 @@ async def _terminate(deps: ContainerDeps, container: Container, signum: int, gra
         await asyncio.wait({ended}, timeout=None if grace < 0 else grace)
     if container.active and not ended.done():
         if signum != signals.SIGKILL:
+            container.set_state(was_killed=True)
             await signal_container(deps, container, signals.SIGKILL)
         await ended
 

@@ -78,6 +78,11 @@ def list_waiting_sockets() -> list[TcpSocket]:
     return [*map(_parse_socket, _dump_with_info(_WAITING_MASK))]
 
 
+def list_sockets_of_user(uid: int) -> list[TcpSocket]:
+    """Return those of `list_waiting_sockets` that the user owns."""
+    return [_parse_socket(each) for each in _dump_with_info(_WAITING_MASK) if _SOCKET.unpack_from(each)[2] == uid]
+
+
 def _dump_with_info(states: int) -> Iterator[bytes]:
     with NetlinkSocket(NETLINK_SOCK_DIAG) as sock:
         for family in (socket.AF_INET, socket.AF_INET6):
