@@ -26,7 +26,7 @@ services:
     build: {{context: ., args: {{VERSION: {version}}}}}
     ports: {ports}
     stop_signal: SIGKILL
-    deploy: {{update_config: {{monitor: 100ms}}, rollback_config: {{monitor: 100ms}}}}
+    deploy: {{update_config: {{monitor: 100ms, order: stop-first}}, rollback_config: {{monitor: 100ms}}}}
 """
 
 
