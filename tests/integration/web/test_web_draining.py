@@ -4,8 +4,11 @@ import asyncio
 import io
 import subprocess
 from collections.abc import AsyncIterator
+from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 
+import aiohttp
 import pytest
 from msgspec.structs import replace
 
@@ -89,6 +92,55 @@ async def test_removed_task_that_is_slow_to_read_still_gets_its_upload(testbed: 
         await accepted.wait()
         await testbed.set_services(service("s1", ROUTE, tasks=(NEW,)))
         assert (await request).status == 204
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+async def test_finishing_task_loses_its_streams_and_keeps_its_upload(testbed: ProxyTestbed, is_replaced: bool) -> None:
+    finishing, uploading, may_finish = "127.0.1.9", asyncio.Event(), asyncio.Event()
+
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if (await reader.readuntil(b"\r\n\r\n")).startswith(b"GET"):
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: 1\n\n")
+        else:
+            uploading.set()
+            await reader.readexactly(2)
+            writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+        await may_finish.wait()
+        await asyncio.wait([request])
+        writer.close()
+
+    async def send_body() -> AsyncIterator[bytes]:
+        yield b"a"
+        await may_finish.wait()
+        yield b"b"
+
+    async with client_pinned_to(LOOPBACK_ADDRESS) as client, await asyncio.start_server(respond, finishing, PORT):
+        websocket = await client.ws_connect(f"{URL}/socket")
+        await testbed.set_services(service("s1", ROUTE, tasks=(finishing,)))
+        events = await client.get(URL)
+        request = asyncio.ensure_future(client.post(URL, data=send_body(), headers={"Content-Length": "2"}))
+        await uploading.wait()
+
+        others = [service("s2", WebRoute(host="other.example.com", compress=True))] if is_replaced else []
+        serving = service("s1", ROUTE, tasks=(NEW,))
+        await testbed.set_services(serving, *others)
+        assert bool(testbed.proxy.processes.draining) == is_replaced
+        current = await client.ws_connect(f"{URL}/socket")
+        testbed.restart()
+
+        stopping = service("s1", tasks=(OLD, finishing)).backends
+        stopping = [replace(each, ready=False, closes_streams_at=datetime.now(UTC)) for each in stopping]
+        await testbed.set_services(replace(serving, backends=[*serving.backends, *stopping]), *others)
+        async with asyncio.timeout(20):
+            assert (await websocket.receive()).type is not aiohttp.WSMsgType.TEXT
+            with suppress(aiohttp.ClientPayloadError):
+                await events.read()
+        await eventually(lambda: (count_connections(testbed, OLD), count_connections(testbed, finishing)) == (0, 1))
+
+        may_finish.set()
+        assert (await request).status == 204
+        await current.send_str("open")
+        assert await current.receive_str() == f"{NEW} open"
 
 
 async def test_connection_of_a_replaced_haproxy_keeps_its_service_busy(testbed: ProxyTestbed) -> None:
