@@ -18,7 +18,7 @@ _PACKAGES = (
     "python3-flask python3-psycopg2 python3-redis python3-websockets rabbitmq-server redis-server wordpress"
 )
 # Debian 12's Celery has Kombu 5.2, which can stop consuming after any restart of Redis.
-_CELERY_REQUIREMENT = "celery[redis]==5.5.3"
+_REQUIREMENTS = "celery[redis]==5.5.3 simple-websocket==1.1.0"
 _UNNEEDED_PATHS = (
     "var/cache/apt var/lib/apt var/lib/mysql/* var/lib/postgresql/* var/lib/rabbitmq/mnesia/* "
     "usr/share/doc usr/share/locale usr/share/man usr/lib/*/libLLVM* usr/lib/*/libz3*"
@@ -30,7 +30,7 @@ def base_image() -> bytes:
     """Return the image's archive. The first call on a machine takes a few minutes."""
     layers = [
         _read_cached_layer(f"{_PACKAGES} {_UNNEEDED_PATHS}", _build_debian_layer),
-        _read_cached_layer(_CELERY_REQUIREMENT, _build_celery_layer),
+        _read_cached_layer(_REQUIREMENTS, _build_python_layer),
     ]
     return archive(layers, [], {"Env": ["PATH=/usr/local/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8"]})
 
@@ -45,10 +45,10 @@ def _read_cached_layer(inputs: str, build: Callable[[Path], Path]) -> bytes:
     return cached.read_bytes()
 
 
-def _build_celery_layer(directory: Path) -> Path:
+def _build_python_layer(directory: Path) -> Path:
     target = directory / "usr/local/lib/python3.11/dist-packages"
     options = (f"--target={target}", "--python-version=3.11.2", "--only-binary=:all:")
-    run(sys.executable, "-m", "pip", "install", *options, _CELERY_REQUIREMENT, timeout=_TIMEOUT)
+    run(sys.executable, "-m", "pip", "install", *options, *_REQUIREMENTS.split(), timeout=_TIMEOUT)
 
     layer = directory / "layer.tar"
     run("tar", "--create", f"--file={layer}", f"--directory={directory}", "usr")
