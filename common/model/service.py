@@ -322,7 +322,7 @@ class UpdateConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Configures a rolling update or rollback.
 
     `failure_action` is pause, continue or rollback. `order` is stop-first or start-first. A `parallelism` of 0 is unlimited.
-    An empty `failure_action`, `monitor` or `order` was omitted (common/specs/rollout_config.py).
+    An empty `failure_action`, `monitor` or `order` was omitted (common/compose/rollout_config.py).
     """
 
     parallelism: Plain[Unsigned] = 1

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from common.auth import caller
 from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSpec, Task, TaskSpec, UpdateStatus
 from common.model.service_policy import ServicePolicy
-from manager.api.services.rollout_configs import with_shown_configs
+from manager.api.rollout_configs import with_shown_configs
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.services.policy import service_policy

@@ -73,7 +73,8 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
     <Form action="Update" canSubmit={!error && canSubmit(plan)} submit={submit} onCancel={onClose}>
       {service.stack && (
         <p class="hint">
-          This service belongs to the stack {service.stack}. The next deployment resets it to the compose file.
+          This service belongs to the stack {service.stack}. The next deployment resets it to the compose file, but can
+          keep scaling and routes that the file does not declare.
         </p>
       )}
       <Checkbox label="Edit masked values" checked={isRevealed} onChange={setIsRevealed} />

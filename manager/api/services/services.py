@@ -20,10 +20,10 @@ from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.api.images import registry_auth
 from manager.api.networks.ports import local_port_owners
+from manager.api.rollout_configs import without_shown_defaults
 from manager.api.services import reference_filters
 from manager.api.services.confined_specs import merge_client_spec, with_default_network
 from manager.api.services.deploy_progress import progress_json
-from manager.api.services.rollout_configs import without_shown_defaults
 from manager.api.web.web import service_urls
 from manager.context import Context
 from manager.loops.tasks.reaper import service_removal_changes

@@ -1,7 +1,7 @@
 """Resolves how a service is updated and rolled back. Admission stores the result, and the loops and plans read it.
 
 The policy is a pure function of the spec. docs/reference/updates.md has the same rules as a table. A key that a config
-does not declare (common/specs/rollout_config.py) has the value that it would have without the config.
+does not declare (common/compose/rollout_config.py) has the value that it would have without the config.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.compose.names import READY_TIMEOUT_LABEL
+from common.compose.rollout_config import declared_config
 from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import Reservation
 from common.model.service_policy import START_FIRST, STOP_FIRST, ServicePolicy, UpdatePolicy
 from common.specs.devices import NVIDIA_RUNTIME
-from common.specs.rollout_config import declared_config
 from manager.state.software import is_data_store, must_run_alone, runs_scheduler
 from manager.state.tasks.specs import host_mode_ports, is_rolling_back, is_trying_rotated_values, route_ports
 from manager.state.volumes.slot_pins import has_pinned_ports

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from common.compose.rollout_config import declared_config
 from common.model import (
     ContainerSpec,
     EndpointSpec,
@@ -34,7 +35,6 @@ from common.model.service import (
     TaskRestartPolicy,
 )
 from common.model.shared import EMPTY_LABEL, EXTERNAL_LABEL, BindOptions, HealthConfig, Mount, VolumeOptions
-from common.specs.rollout_config import declared_config
 from common.specs.volume_labels import PLACEMENT_LABELS
 from common.web.service_routes import all_web_routes, explicit_web_routes
 from manager.state.tasks.scale import preserve_autoscaled_replicas

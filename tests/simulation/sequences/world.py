@@ -6,6 +6,7 @@ from functools import lru_cache, partial
 
 from msgspec.structs import replace
 
+from common.compose.rollout_config import keeps_omitted_defaults
 from common.compose.runtime_policy import runtime_policy
 from common.model import (
     Config,
@@ -28,7 +29,6 @@ from common.model.stop_reason import StopReason
 from common.model.task import MAX_HOLD_TIME, NetworkUse
 from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
-from common.specs.rollout_config import keeps_omitted_defaults
 from manager.loops.workqueue import ControlLoopError
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.stacks.rollbacks.rotated_service import keep_rotated_values

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from common.compose.rollout_config import declared_config, keeps_omitted_defaults, with_defaults
 from common.model import Service, ServiceSpec, UpdateConfig
 from common.model.service_policy import ServicePolicy, UpdatePolicy
-from common.specs.rollout_config import declared_config, keeps_omitted_defaults, with_defaults
 from manager.state.services.policy import service_policy
 
 
