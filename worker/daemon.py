@@ -66,6 +66,8 @@ from worker.api.cluster import address, cluster, remote_access, store_certificat
 from worker.api.cluster_listener import ClusterApiListener
 from worker.api.containers import archive, execs, logs, port_forward, stats, streams
 from worker.api.containers.containers import routes as container_routes
+from worker.api.containers.task_start import FinishedTaskStarter
+from worker.api.containers.volume_guard import RemoteVolumeGuard
 from worker.api.diagnostics.reporter import REPORTED_CHECKS, FailedCheckReporter
 from worker.api.diagnostics.runner import NodeDoctor
 from worker.api.docker_listener import DockerSocketListener
@@ -661,13 +663,17 @@ class WorkerDaemon:
         image_access = self._image_access
         previews = image_access.previews
         stop_hook = partial(self._host.wrap_manual_stop, self._session)
+        task_starter = FinishedTaskStarter(containers, manager, self._node_id)
+        volume_guard = RemoteVolumeGuard(membership, manager, self._task_volumes.find_placement)
         return [
             *unsupported.routes(),
             *registries.routes(distribution, manager, image_access),
             *registry_admin.routes(self._registry.metadata),
             *archive.routes(events, self._images, self._volumes, containers, self._synced_mounts),
             *build.routes(events, self._images, containers, builder, image_access),
-            *container_routes(settings, containers, stop_hook, manager, previews, self._images.components.catalog),
+            *container_routes(
+                settings, containers, stop_hook, task_starter, volume_guard, previews, self._images.components.catalog
+            ),
             *execs.routes(settings, containers, self._execs),
             *images.routes(events, self._images, distribution, containers, self._image_references, image_access),
             *streams.routes(settings, events, runtime, containers),

@@ -59,7 +59,7 @@ POST   /containers/{id}/port-forward                 deploy              tunnel 
 POST   /containers/{id}/rename
 POST   /containers/{id}/resize                       deploy              tunnel
 POST   /containers/{id}/restart                      deploy              tunnel
-POST   /containers/{id}/start
+POST   /containers/{id}/start                        deploy              tunnel
 GET    /containers/{id}/stats                        deploy view         tunnel
 POST   /containers/{id}/stop                         deploy              tunnel
 GET    /containers/{id}/top                          deploy view         tunnel

@@ -34,7 +34,8 @@ class RuntimePolicy(NamedTuple):
     releases_ports_when_stopped: bool = False
     requires_migrations: bool = False  # even for a version that has worked before, or is still running
     skips_draining: bool = False  # a task stops without waiting for its clients, unless a replacement has started first
-    honors_manual_stops: bool = False  # a container that a user has stopped or killed is not replaced
+    honors_manual_stops: bool = False  # a container that a user has stopped is not replaced
+    honors_manual_kills: bool = False  # nor one that a user has killed
     recreates_to_renew_volumes: bool = False  # `up -V` also applies to unchanged and stopped services
     assumes_single_node: bool = (
         False  # it can refer to the node's networks and containers (common/specs/single_node.py)
@@ -53,6 +54,7 @@ COMPOSE_POLICY = RuntimePolicy(
     is_deployed_with_project=True,
     keeps_pulled_tags=True,
     keeps_direct_changes=True,
+    honors_manual_stops=True,
 )
 DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
     keeps_direct_changes=False,
@@ -63,7 +65,7 @@ DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
     releases_ports_when_stopped=True,
     requires_migrations=True,
     skips_draining=True,
-    honors_manual_stops=True,
+    honors_manual_kills=True,
     recreates_to_renew_volumes=True,
     assumes_single_node=True,
 )

@@ -33,6 +33,7 @@ from manager.api.services.locate import ContainerLocatorApi
 from manager.api.services.service_plan import ServicePlanApi
 from manager.api.services.services import ServicesApi
 from manager.api.services.start_stop import ServiceStartStopApi
+from manager.api.services.task_start import TaskStartApi
 from manager.api.services.tasks import TasksApi
 from manager.api.stacks.compose_imports import ComposeImportsApi
 from manager.api.stacks.connect import ConnectApi
@@ -50,6 +51,7 @@ from manager.api.status.status import StatusApi
 from manager.api.status.usage import UsageHistoryApi
 from manager.api.status.watch import ClusterWatchApi
 from manager.api.status.web_history import WebHistoryApi
+from manager.api.volumes.remote_volumes import RemoteVolumesApi
 from manager.api.volumes.slot_pins import SlotPinsApi
 from manager.api.volumes.volume_choice import VolumeChoiceApi
 from manager.api.volumes.volume_losses import VolumeLossesApi
@@ -76,6 +78,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         JobRunsApi,
         ServicePlanApi,
         TasksApi,
+        TaskStartApi,
         SecretsApi,
         ConfigsApi,
         StacksApi,
@@ -119,6 +122,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         SlotPinsApi,
         ReferencesApi,
         PruneCheckApi,
+        RemoteVolumesApi,
         BackupTargetsApi,
         ClusterBackupScheduleApi,
         RebalanceApi,
@@ -129,5 +133,14 @@ def routes(context: Context) -> list[web.RouteDef]:
 
 def peer_routes(context: Context) -> list[web.RouteDef]:
     """Return the routes served to other nodes on the TLS port."""
-    apis = (NetworkAttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, PruneCheckApi, LeaveWarningsApi)
+    apis = (
+        NetworkAttachmentsApi,
+        RegistryApi,
+        NetworkDoctorApi,
+        DoctorApi,
+        PruneCheckApi,
+        LeaveWarningsApi,
+        TaskStartApi,
+        RemoteVolumesApi,
+    )
     return [route for api in apis for route in api(context).routes()]

@@ -19,12 +19,13 @@ from manager.findings.schedules import blocked_schedule_findings, blocked_schedu
 from manager.findings.stacks import describe_origin, identify_paused_commit
 from manager.findings.verdict import ServiceVerdict
 from manager.findings.volumes import conflict_findings
-from manager.state.lookup import stack_name_of
+from manager.state.lookup import stack_name_of, summarize_names
 from manager.state.progress_lookup import current_progress
 from manager.state.services.health import CONVERGING, assess_health
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.causes import CauseKind
 from manager.state.status.problems import CERTIFICATE, PROXY, ServiceProblem, find_unopened_port_problem
+from manager.state.tasks.held_containers import find_held_containers
 from manager.store.base import StoreView
 
 
@@ -49,6 +50,11 @@ def service_notices(view: StoreView, service: Service) -> Iterator[Finding]:
         text = f"job {name}, which was deployed from other compose files, has failed: {assess_health(view, service).reason}"
         remedy = f"check `shoal service logs {name}`; to remove it, run `shoal down` with its files"
         yield Finding(Kind.TASKS, WARNING, name, text, remedy, stack_name_of(service))
+    if held := find_held_containers(view, service):
+        name = service.spec.name
+        containers = summarize_names([task.name.rpartition(".")[0] for task in held])
+        text = f"a user has stopped container {containers}, which is not replaced"
+        yield Finding(Kind.TASKS, WARNING, name, text, f"run `shoal start {name}`", stack_name_of(service))
     yield from blocked_schedule_notices(view, service)
 
 

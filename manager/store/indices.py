@@ -43,6 +43,7 @@ from common.model.service import PRIVATE_SCOPE, UNLESS_TAKEN_SCOPE
 from common.model.stop_reason import INTERRUPTIONS
 from common.net.address_numbers import address_to_int
 from common.project_paths import stack_of_project_volume
+from common.reasons import Reason
 from common.specs.docker_socket import is_docker_socket_mount
 from common.web.service_routes import (
     defined_traefik_middlewares,
@@ -124,12 +125,18 @@ def _optional_key(key: str) -> Iterable[str]:
     return (key,) if key else ()
 
 
+def is_stopped_by_user(task: Task) -> bool:
+    """Return whether a user has stopped the container, which is neither a success nor a failure. A job's run keeps its result."""
+    return task.status.reason == Reason.STOPPED_BY_USER and task.job_iteration is None
+
+
 def task_phases(task: Task) -> Iterable[str]:
     """Return the phases that a task counts toward in its service's status.
 
     The main phase is "pending" (not started yet, or exited and awaiting a restart decision), "starting" (health not known yet),
-    "running", "unhealthy", "complete" or "failed". A task that replaces a failed task is also "delayed" until it runs, and "restarted" from
-    then on. A task that is blocked by an error is "delayed" too. One that waits for a down node is "pending" and "waiting".
+    "running", "unhealthy", "complete", "failed" or "stopped" (by a user).
+    A task that replaces a failed task is also "delayed" until it runs, and "restarted" from then on.
+    A task that is blocked by an error is "delayed" too. One that waits for a down node is "pending" and "waiting".
     A task whose stop reason is one of INTERRUPTIONS is also "interrupted".
     """
     phases = _lifecycle_phases(task)
@@ -142,7 +149,7 @@ def _lifecycle_phases(task: Task) -> Iterable[str]:
     if state.terminal:
         finished = not should_run or (state is TaskState.COMPLETE and desired is TaskState.COMPLETE)
         if finished and desired is not TaskState.REMOVE:
-            return _TERMINAL_PHASES.get(state, ())
+            return ("stopped",) if is_stopped_by_user(task) else _TERMINAL_PHASES.get(state, ())
         return ("pending",) if should_run else ()
     if not should_run:
         return ()

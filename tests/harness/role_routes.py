@@ -44,7 +44,7 @@ _CHANGE_STACKS = [
 ]
 _ENTER_CONTAINERS = [
     "(GET|HEAD|PUT) /containers/*/archive",
-    "POST /containers/*/(archive/remove|attach|claim|exec|kill|pause|port-forward|resize|restart|stop|unpause)",
+    "POST /containers/*/(archive/remove|attach|claim|exec|kill|pause|port-forward|resize|restart|start|stop|unpause)",
     "GET /(containers/*/attach/ws|dashboard/exec/*|exec/*/json)",
     "POST /exec/*/(resize|start)",
 ]

@@ -49,6 +49,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     awaited_service: str = ""  # it cannot start until this service runs, whose namespace it shares
     has_lost_namespace: bool = False  # see worker/agent/containers/shared_namespaces.py
     manually_stopped: bool = False  # by a user
+    is_held: bool = False  # that was `docker stop`, not a kill
     stopped_by_daemon: bool = False  # possibly by the one before a restart
     was_killed: bool = False  # when its stop grace period expired
     stopped_by_shutdown: bool = False  # of the host

@@ -451,6 +451,7 @@ class EngineTaskHost:
             awaited_service=self._namespaces.find_awaited_service(container),
             has_lost_namespace=self._namespaces.has_lost_namespace(container),
             manually_stopped=state.manually_stopped and not state.stopped_by_daemon,
+            is_held=state.is_held,
             stopped_by_daemon=state.stopped_by_daemon,
             was_killed=state.was_killed,
             stopped_by_shutdown=state.stopped_by_shutdown,

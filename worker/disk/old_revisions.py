@@ -17,6 +17,7 @@ from common.errors import Conflict, NotFound, Unavailable
 from common.protocol.references import ImageNeed
 from worker.disk.image_collector import BuildCacheLayers
 from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.container.project_slots import find_held_container_ids
 from worker.engine.containers import ContainerManager
 from worker.images.cluster_references import ClusterImageReferences
 from worker.images.store import LocalImageStore
@@ -61,6 +62,7 @@ async def drop_restorable_images(
 def _find_used_images(users: Mapping[str, Sequence[str]], containers: ContainerManager) -> set[str]:
     """Return the IDs of the images that more than ended tasks use. `users` lists each image's containers."""
     ended = {container.id for container in containers.list() if _is_ended_task(container)}
+    ended -= find_held_container_ids(containers.list())
     return {id for id, container_ids in users.items() if not ended.issuperset(container_ids)}
 
 

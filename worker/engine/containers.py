@@ -144,10 +144,17 @@ class ContainerManager:
         networking: NetworkingConfig,
         *,
         non_recursive_read_only: bool = False,
+        check_mounts: creation.MountCheck | None = None,
     ) -> tuple[Container, Sequence[str]]:
         """Create a container and return it with warnings. `non_recursive_read_only` keeps submounts of read-only binds writable."""
         return await creation.create_container(
-            self._deps, name, config, host, networking, non_recursive_read_only=non_recursive_read_only
+            self._deps,
+            name,
+            config,
+            host,
+            networking,
+            non_recursive_read_only=non_recursive_read_only,
+            check_mounts=check_mounts,
         )
 
     async def create_exited(
@@ -172,7 +179,7 @@ class ContainerManager:
         """
         container = self.get(ref)
         async with hook(container, timeout):
-            return await stopping.stop_container(self._deps, container, timeout, signal)
+            return await stopping.stop_container(self._deps, container, timeout, signal, hold=True)
 
     async def stop_permanently(self, ref: str) -> None:
         """Stop a container and prevent it from starting again, even if a user restart is in progress."""

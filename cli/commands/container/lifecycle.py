@@ -24,6 +24,7 @@ from cli.stack.arguments import project_targets_argument, targets_argument
 from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.undeployed_files import warn_about_undeployed_files
 from common.compose.names import STACK_LABEL
+from common.compose.service_names import CONTAINER_NUMBER_LABEL
 
 if TYPE_CHECKING:
     from cli.stack.service_selection import ServiceSelector
@@ -89,8 +90,8 @@ def select_matched_to_start(client: DaemonClient, match: ServiceOrStackMatch) ->
 def stop(session: CliSession, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
     """A stopped service has no tasks until it is started, updated or redeployed.
 
-    If you stop a single task, its service replaces it according to the restart policy. Without a name, stops the project in the
-    current directory.
+    A single container of a `shoal up` service stays stopped until it is started or its service is deployed. A Swarm service replaces
+    it according to the restart policy. Without a name, stops the project in the current directory.
     """
     client = session.client
 
@@ -103,7 +104,7 @@ def stop(session: CliSession, signal: str | None, timeout: int | None, names: tu
         stop_services(match.services, is_named=not match.stack)
 
     def stop_container(name: str) -> None:
-        service = _service_of_task(client, name) if name.rpartition(".")[2].isdigit() else ""
+        service = _find_swarm_service(client, name) if name.rpartition(".")[2].isdigit() else ""
         client.post(object_path("containers", name, "stop"), t=timeout, signal=signal)
         if service:
             hint = f"service {service} may replace this task: run `shoal stop {service}` to stop the service"
@@ -115,8 +116,10 @@ def stop(session: CliSession, signal: str | None, timeout: int | None, names: tu
     for_each_name(names, lambda name: run_on_container_or_services(client, name, stop_container, stop_match))
 
 
-def _service_of_task(client: DaemonClient, name: str) -> str:
+def _find_swarm_service(client: DaemonClient, name: str) -> str:
     labels = client.get(object_path("containers", name, "json"))["Config"].get("Labels") or {}
+    if CONTAINER_NUMBER_LABEL in labels:
+        return ""  # it is from `shoal up`
     return str(labels.get("com.docker.swarm.service.name", ""))
 
 

@@ -66,7 +66,7 @@ def _start_by_name(client: DaemonClient, name: str) -> None:
         run_on_container_or_services(client, name, lambda n: start_container(client, n), start_services)
     except ApiError as error:
         service, _, slot = name.partition(".")
-        if error.status != 404 or not slot.isdigit():
+        if error.status not in (404, 409) or not slot.isdigit():
             raise
-        # The task's container may be on another node, so start the service by name.
+        # The task's container cannot be reached, or belongs to a Swarm service.
         start_services(resolve_service_or_stack(client, service, ApiError(404, f"No such container: {name}")))

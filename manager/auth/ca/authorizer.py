@@ -19,7 +19,16 @@ from common.errors import Forbidden, Unauthorized
 from common.identity.requests import JOIN_PATH, RENEW_EXPIRED_PATH, RENEW_PATH, ROOTS_PATH
 from common.identity.tls import LOCKED_ROLE, PeerIdentity, peer_from_request
 from common.model import Cluster, Node
-from common.protocol import attachment_api, checkup, doctor, node_data, references, registry_api
+from common.protocol import (
+    attachment_api,
+    checkup,
+    doctor,
+    node_data,
+    references,
+    registry_api,
+    task_start,
+    volume_locations,
+)
 from manager.auth.ca import removal
 from manager.store.base import ObjectChange, Store, StoreView
 
@@ -36,6 +45,8 @@ NODE_PATHS = (
             doctor.CLUSTER_DOCTOR_PATH,
             checkup.CLUSTER_CHECKUP_PATH,
             references.PATH,
+            task_start.PATH,
+            volume_locations.PATH,
             node_data.LEAVE_WARNINGS_PATH,
         }
     )

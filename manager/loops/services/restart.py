@@ -25,7 +25,7 @@ from common.compose.sidecars import list_group_owner_names
 from common.model import Node, Service, Task, TaskState, Version
 from common.model.service import JobRun
 from common.model.stop_reason import StopReason
-from common.reasons import BOOT_REASONS, Reason
+from common.reasons import BOOT_REASONS
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.images.drain_images import DrainImagePlanner
 from manager.loops.tasks.restart_backoff import (
@@ -48,6 +48,7 @@ from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.task_condition import slow_start_deadline
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.canary import is_update_paused
+from manager.state.tasks.held_containers import with_renewed_hold
 from manager.state.tasks.runs import active_job_runs, is_about_to_switch_version
 from manager.state.tasks.sidecars import with_template
 from manager.state.tasks.silent_tasks import is_unreachable
@@ -75,7 +76,7 @@ from manager.state.tasks.specs import is_replaced_version, task_spec
 from manager.state.volumes.sidecar_volumes import awaits_member_volume_move
 from manager.state.volumes.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
-from manager.store.indices import slot_key
+from manager.store.indices import is_stopped_by_user, slot_key
 
 _standby_report = attrgetter("standby_pulls", "standby_errors", "standby_versions")
 
@@ -152,7 +153,9 @@ class TaskRestartLoop(TaskCreatingLoop):
         if draining := _find_draining_task(view, service, to_replace, tasks):
             to_replace.remove(draining)
             yield from self._keep_serving(view, service, draining, needs_successor=not alive and not to_replace)
-        yield from (shut_down_task(task, _replacement_reason(view, task)) for task in to_replace)
+        yield from (
+            shut_down_task(_keep_hold(view, service, task), _replacement_reason(view, task)) for task in to_replace
+        )
         if to_replace and not alive and not draining and not _has_successor_completed(service, tasks, to_replace[-1]):
             yield from self._refill_slot(view, service, to_replace[-1])
         # Only the oldest live task can start: a prepared replacement waits for the task that it replaces.
@@ -296,12 +299,19 @@ def _stays_stopped_after_boot(service: Service, task: Task) -> bool:
     return condition == "none"
 
 
+def _keep_hold(view: StoreView, service: Service, task: Task) -> Task:
+    """A task keeps an earlier version after a change of placement. No update is due, so none may end its hold."""
+    if not is_stopped_by_user(task) or task.spec_version == service.spec_version:
+        return task
+    return task if is_replaced_version(service, task.spec_version.index) else with_renewed_hold(view, service, task)
+
+
 def _has_user_stopped_service(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether a user has stopped the task's container, and no other slot of the service has one left."""
-    if has_job_mode(service) or task.status.reason != Reason.STOPPED_BY_USER:
+    if not is_stopped_by_user(task):
         return False
     others = (other for other in view.find(Task, "service", service.id) if other.id != task.id)
-    return not any(should_task_run(other) and other.status.reason != Reason.STOPPED_BY_USER for other in others)
+    return not any(should_task_run(other) and not is_stopped_by_user(other) for other in others)
 
 
 def _was_rejected_after_move(view: StoreView, service: Service, task: Task) -> bool:

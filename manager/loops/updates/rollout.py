@@ -44,7 +44,7 @@ from manager.state.tasks.slots import (
 )
 from manager.state.tasks.specs import is_rolling_back, is_version_outdated, route_ports
 from manager.store.base import StoreView
-from manager.store.indices import slot_key
+from manager.store.indices import is_stopped_by_user, slot_key
 
 # After this time, an unschedulable task no longer counts toward the batch. If the slot's old task is still serving, the timeout is at
 # least the monitor period.
@@ -348,6 +348,7 @@ class Rollout:
         return SlotUpdateProgress(tasks[0].slot, old, new, recent, failures, retried, self._unschedulable_since(new))
 
     def _select_unsuccessful(self, recent: list[Task], adopted: list[Task]) -> list[Task]:
+        recent = [task for task in recent if not is_stopped_by_user(task)]
         counted = (task for task in recent if self._has_trial or task.created_at >= self._started_at or task in adopted)
         return [task for task in counted if not self._was_evicted(task, recent) and self._has_task_failed(task)]
 

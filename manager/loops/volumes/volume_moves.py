@@ -37,6 +37,7 @@ from manager.scheduling.scheduler.replicas import (
 from manager.state.images.standby import find_move_image_error, is_move_target_pulling
 from manager.state.lookup import node_name
 from manager.state.services.disruption import find_unhealthy_sibling_task
+from manager.state.tasks.held_containers import is_container_held
 from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.volume_lineage import has_current_replica
 from manager.state.volumes.volume_losses import SetAsideVolume, find_abandoned_data
@@ -300,7 +301,7 @@ def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
         return node.spec.availability == "drain" and bool(find_stable_version_volumes(view, placement))
 
     is_idle = node.spec.availability == "pause" and not any(
-        should_task_run(task) and task_mounts_volume(view, task, placement.spec.name)
+        (should_task_run(task) or is_container_held(view, task)) and task_mounts_volume(view, task, placement.spec.name)
         for task in view.find(Task, "node", node.id)
     )
     return is_idle or node.spec.availability == "drain" or not can_be_primary(view, placement, node)

@@ -15,6 +15,7 @@ from manager.state.services.dependencies import is_replacing_tasks
 from manager.state.services.port_claims import renew_port_claim
 from manager.state.services.released_ports import has_released_ports
 from manager.state.tasks.finished import disregard_finished_task, has_exited
+from manager.state.tasks.held_containers import find_held_containers, with_renewed_hold
 from manager.state.tasks.slots import (
     NOT_UNBLOCKED,
     IdGenerator,
@@ -40,17 +41,33 @@ def start_service(view: StoreView, service: Service, ids: IdGenerator) -> Sequen
 
     Raises Conflict if the node with its data is unknown, or if another service has taken a port that it had released.
     """
-    if has_released_ports(view, service):
-        _check_ports_free(view, service)
-    claiming = renew_port_claim(view, service)
+    claiming = _prepare_start(view, service)
     if service.stopped:
-        check_host_paths_located(view, service, service.spec)
         return (PutObject(replace(_with_dependency_wait(claiming), stopped=False, stop_cause="")),)
     if tasks := finished_tasks(view, service):
         return rerun_tasks(view, claiming, tasks, ids)
     if claiming is service:
         return ()
     return (PutObject(claiming), *reset_restart_backoff(view, service))
+
+
+def resume_held_container(view: StoreView, service: Service, task: Task, ids: IdGenerator) -> Sequence[PutObject]:
+    """Return the changes that replace one held container. As with `docker start`, it does not wait for its dependencies again.
+
+    Raises Conflict as `start_service` does.
+    """
+    started = replace(_prepare_start(view, service), stopped=False, stop_cause="")
+    others = (other for other in find_held_containers(view, service) if other.id != task.id)
+    holds = (PutObject(with_renewed_hold(view, service, other)) for other in others if service.stopped)
+    return (*_replace_finished_tasks(view, started, [task], ids), *holds)
+
+
+def _prepare_start(view: StoreView, service: Service) -> Service:
+    if has_released_ports(view, service):
+        _check_ports_free(view, service)
+    if service.stopped:
+        check_host_paths_located(view, service, service.spec)
+    return renew_port_claim(view, service)
 
 
 def _check_ports_free(view: StoreView, service: Service) -> None:
@@ -88,7 +105,12 @@ def rerun_tasks(view: StoreView, service: Service, tasks: list[Task], ids: IdGen
     """Return the changes that replace `tasks` with new ones, which wait for the service's dependencies again."""
     if has_job_mode(service):
         return (PutObject(advance_job_iteration(view, service, service)),)
-    service = _with_dependency_wait(service)
+    return _replace_finished_tasks(view, _with_dependency_wait(service), tasks, ids)
+
+
+def _replace_finished_tasks(
+    view: StoreView, service: Service, tasks: list[Task], ids: IdGenerator
+) -> tuple[PutObject, ...]:
     changes = [PutObject(service)]
     for task in tasks:
         node_id = "" if task.slot else task.node_id

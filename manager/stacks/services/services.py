@@ -63,6 +63,7 @@ from manager.state.tasks.specs import (
 )
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
+from manager.store.indices import is_stopped_by_user
 from manager.validation.admission import admit_new_service, admit_service_update, with_name_scopes
 from manager.validation.node_policy import with_node_policy
 from manager.validation.references import referenced_object_ids
@@ -263,13 +264,18 @@ def _plan_unchanged_service(
         return ObjectDeployPlan(replace(step, action="update", fields=[_STARTED]), tuple(changes))
     if desired.start_stopped:  # a user deploys, not a followed commit
         kept = renew_port_claim(view, kept)
-    if reruns and desired.rerun_exited and (tasks := finished_tasks(view, existing)):
+    if reruns and desired.rerun_exited and (tasks := _select_reruns(view, desired, existing)):
         return ObjectDeployPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, kept, tasks, ids))
     if reruns and desired.rerun_exited and (retries := reset_restart_backoff(view, existing)):
         return ObjectDeployPlan(replace(step, restarts=len(retries)), (PutObject(kept), *retries))
     if kept == existing:
         return ObjectDeployPlan(step, ())
     return ObjectDeployPlan(step, (PutObject(kept), *retry_with_new_credentials(view, existing, kept)))
+
+
+def _select_reruns(view: StoreView, desired: DesiredService, service: Service) -> list[Task]:
+    """Return an unchanged service's finished tasks. A deploy that leaves stopped services alone does so with held containers too."""
+    return [task for task in finished_tasks(view, service) if desired.start_stopped or not is_stopped_by_user(task)]
 
 
 def _describe_update(view: StoreView, desired: DesiredService, existing: Service, updated: Service) -> DeployPlanStep:

@@ -31,6 +31,7 @@ from manager.state.services.port_conflicts import check_port_reachability
 from manager.state.services.stop_order import describe_stop_wait
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
+from manager.state.tasks.held_containers import find_held_containers
 from manager.state.tasks.runs import active_job_runs, last_run_error
 from manager.state.tasks.sidecars import list_owners
 from manager.state.tasks.silent_tasks import find_silent_tasks, has_reachable_successor
@@ -161,8 +162,15 @@ def _assess_active_service(view: StoreView, service: Service, counts: TaskCounts
         or _assess_node_wait(view, service, counts)
         or _assess_boot_wait(view, service)
         or _assess_task_errors(view, service)
-        or _assess_progress(view, service, counts)
+        or _assess_progress(view, service, _without_held_slots(view, service, counts))
     )
+
+
+def _without_held_slots(view: StoreView, service: Service, counts: TaskCounts) -> TaskCounts:
+    """Like a stopped service, a held container is intended, and no deploy waits for it. A global service does not count it anyway."""
+    if service_mode_name(service) != "replicated" or counts.ready >= counts.desired:
+        return counts
+    return replace(counts, desired=counts.desired - len(find_held_containers(view, service)))
 
 
 def _assess_paused_update(update: UpdateStatus) -> Assessment:

@@ -6,8 +6,10 @@ from operator import attrgetter
 
 from common.compose.runtime_policy import runtime_policy
 from common.model import Service, Task, TaskState
+from manager.state.tasks.finished import is_disregarded
+from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
-from manager.store.indices import slot_key
+from manager.store.indices import is_stopped_by_user, slot_key
 
 
 def find_stopped_predecessor_node(view: StoreView, task: Task) -> str:
@@ -17,6 +19,8 @@ def find_stopped_predecessor_node(view: StoreView, task: Task) -> str:
         return ""
     others = (other for other in view.find(Task, "slot", slot_key(task)) if other.node_id and other.id != task.id)
     previous = max(others, key=attrgetter("created_at"), default=None)
+    if previous is not None and is_stopped_by_user(previous) and is_disregarded(previous):
+        return previous.node_id if previous.spec == task_spec(view, task) else ""
     if previous is None or previous.spec_version != task.spec_version:
         return ""
     return previous.node_id if previous.status.state is TaskState.SHUTDOWN else ""

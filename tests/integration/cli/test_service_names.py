@@ -87,10 +87,8 @@ def test_a_stopped_service_stays_stopped_until_it_is_started_or_deployed(shoald:
 def test_single_task_can_be_stopped_and_started(shoald: Daemon, shop: Path) -> None:
     result = shoald.shoal("stop", "shop_db.1")
     assert (result.returncode, result.stdout) == (0, "shop_db.1\n")
-    assert "run `shoal stop shop_db` to stop the service" in result.stderr
-    until(
-        lambda: replica_counts(shoald)["shop_db"].startswith("0/"),
-        "the task has stopped and, without a restart policy, is not replaced",
-    )
+    assert "may replace this task" not in result.stderr
+    until(lambda: replica_counts(shoald)["shop_db"] == "0/0 (stopped)", "the container is held")
+    assert shoald.call_api("/containers/prune", "POST")["ContainersDeleted"] is None
     shoal_output(shoald, "start", "shop_db.1")
-    assert replica_counts(shoald)["shop_db"] == "1/1"
+    until(lambda: replica_counts(shoald)["shop_db"] == "1/1", "the manager knows that the new task runs")

@@ -168,7 +168,7 @@ def test_docker_start_undoes_docker_stop(shoald: Daemon, laptop: Laptop) -> None
     until(lambda: shoald.call_api("/services/shop_db").get("Stopped"), "docker stop has stopped the service")
     with pytest.raises(AssertionError, match="its task has finished"):
         shoald.docker("start", "--attach", "web")
-    with pytest.raises(AssertionError, match="waiting for db to start, which is stopped"):
-        shoald.docker("start", "web")
+    shoald.docker("start", "web")
+    assert find_pid(shoald, "web")
+    assert shoald.call_api("/services/shop_db")["Stopped"], "as in Docker, a container starts without its dependencies"
     shoald.docker("start", "shop-db-1")
-    until(lambda: find_pid(shoald, "web"), "web follows its dependency")

@@ -16,6 +16,7 @@ from tests.simulation.sequences.direct_steps import DirectSteps
 from tests.simulation.sequences.domain_steps import DOMAIN_STACK, DomainSteps
 from tests.simulation.sequences.editor_steps import EditorSteps
 from tests.simulation.sequences.follow_steps import FollowSteps
+from tests.simulation.sequences.hold_steps import HoldSteps
 from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.job_steps import JOB_STACK, JobSteps
@@ -43,6 +44,7 @@ STEP_GROUPS = (
     BuildSteps,
     EditorSteps,
     FollowSteps,
+    HoldSteps,
     ImportSteps,
     KeptSteps,
     OverlapSteps,
@@ -158,15 +160,6 @@ class SequenceRunner:
             user.checks.allow_replication_lag()
 
     # The remaining steps exist only in virtual time.
-
-    def do_docker_stop(self, role: str) -> None:
-        """Stop a task's container, which exits with 0. Outside a development node, the restart policy must bring it back."""
-        user = self._users[0]
-        if role == "web":
-            user.checks.record_web_kill()
-        for task in self._target.world.find_running(user.file.stack, role)[:1]:
-            self._target.world.stop_container(task)
-        self._target.wait(2)
 
     def do_shutdown_manager(self, number: str, seconds: str) -> None:
         """Reboot a node cleanly, as if it were the only manager."""

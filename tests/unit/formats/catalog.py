@@ -47,7 +47,9 @@ import common.protocol.project_files_api
 import common.protocol.references
 import common.protocol.registry_api
 import common.protocol.slot_pins
+import common.protocol.task_start
 import common.protocol.users_api
+import common.protocol.volume_locations
 import common.protocol.wire
 import common.settings
 import manager.api.access.tokens
@@ -352,6 +354,9 @@ MESSAGES: dict[str, Any] = {
     "init result": common.protocol.node_data.InitResult,
     "node data report": common.protocol.node_data.NodeDataReport,
     "reference query": common.protocol.references.ReferenceQuery,
+    "task start progress": common.protocol.task_start.TaskStartProgress,
+    "remote volume query": common.protocol.volume_locations.RemoteVolumeQuery,
+    "remote volume": common.protocol.volume_locations.RemoteVolume,
     "project files check request": common.protocol.project_files_api.CheckFilesRequest,
     "project files check response": common.protocol.project_files_api.CheckFilesResponse,
     "compose env files": common.protocol.compose_import_api.ProjectEnvFiles,

@@ -29,7 +29,7 @@ from common.model import (
 from common.model.registry import MAX_REFERENCES
 from common.model.shared import Platform
 from common.previews import PREVIEW_GROUPS_PATH
-from common.protocol import attachment_api, backup_api, references, registry_api
+from common.protocol import attachment_api, backup_api, references, registry_api, volume_locations
 from common.settings import DaemonSettings
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
@@ -152,6 +152,7 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
     "VariablesUpdate": ({}, _update_variables),
     "CommandFiles": ({"Project": {}}, _post(f"{CLUSTER_API}/stacks/shop/selection")),
     "ReferenceQuery": ({}, _post(references.PATH)),
+    "RemoteVolumeQuery": ({"node_id": NODE, "volumes": []}, _post(volume_locations.PATH)),
     "PutManifest": (
         {"node_id": NODE, "repository": "app", "manifest": _MANIFEST, "lacking": True},
         _post(registry_api.PUT_MANIFEST),

@@ -455,15 +455,17 @@ def _is_one_off(task: Task | None) -> bool:
     return task is not None and ONE_OFF_LABEL in (task.service_annotations or {})
 
 
-def _honors_manual_stops(task: Task | None) -> bool:
-    labels = (task.service_annotations if task else None) or {}
-    return runtime_policy(labels).honors_manual_stops and not _is_one_off(task)  # those never restart
+def _honors_manual_stop(task: Task | None, observed: ObservedContainer) -> bool:
+    if task is None or _is_one_off(task):  # those never restart
+        return False
+    policy = runtime_policy(task.service_annotations)
+    return policy.honors_manual_stops if observed.is_held else policy.honors_manual_kills
 
 
 def _manual_stop_status(tracked: TrackedTask, now: datetime) -> TaskStatus:
     """Keep the outcome, so that an interrupted migration does not count as completed."""
     assert tracked.observed is not None
-    if not _honors_manual_stops(tracked.task):
+    if not _honors_manual_stop(tracked.task, tracked.observed):
         return _exit_status(tracked, now)
 
     if tracked.observed.exit_code == 0:

@@ -92,6 +92,10 @@ class TaskVolumes:
         self._tasks = {**assignments.tasks, **evicted} if evicted else assignments.tasks
         return replace(assignments, tasks=self._tasks) if evicted else assignments
 
+    def find_placement(self, name: str) -> VolumePlacement | None:
+        """Return the volume's placement if it involves this node."""
+        return self._placements.get(name)
+
     async def ensure_ready(self, task: Task, volumes: Iterable[str]) -> None:
         """Wait until the task may use these volumes on this node. Raises Unavailable."""
         pinned, volumes = _pinned_volumes(task), [*volumes]

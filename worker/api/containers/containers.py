@@ -25,7 +25,7 @@ from common.api.http import (
     stream_response,
     unknown_field_warnings,
 )
-from common.errors import InvalidArgument, NotFound, Unsupported
+from common.errors import Conflict, InvalidArgument, NotFound, Unsupported
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
 from common.reasons import ErrorCode
 from common.settings import DaemonSettings
@@ -33,6 +33,7 @@ from worker.agent.containers.one_off import claim_container
 from worker.api.access.preview_access import PreviewAccess
 from worker.api.containers.image_platform import check_image_platform
 from worker.api.containers.task_start import FinishedTaskStarter
+from worker.api.containers.volume_guard import RemoteVolumeGuard
 from worker.api.versions.creation import (
     apply_top_level_runtime,
     check_api_version_support,
@@ -41,6 +42,7 @@ from worker.api.versions.creation import (
     uses_non_recursive_ro_binds,
 )
 from worker.api.versions.negotiation import api_version_of_request
+from worker.engine.container.container import TASK_LABEL
 from worker.engine.container.record import ContainerState
 from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.removal import PRUNE_FILTERS
@@ -48,7 +50,6 @@ from worker.engine.lifecycle.running import StopHook
 from worker.engine.lifecycle.update import ContainerUpdateRequest
 from worker.engine.views import listing
 from worker.images.catalog import ImageCatalog
-from worker.membership.manager_api import LocalManagerClient
 from worker.runtime.oci import available_runtimes
 
 
@@ -67,6 +68,7 @@ class _ContainerEndpoints:
         containers: ContainerManager,
         stop_hook: StopHook,
         tasks: FinishedTaskStarter,
+        volume_guard: RemoteVolumeGuard,
         previews: PreviewAccess,
         catalog: ImageCatalog,
     ) -> None:
@@ -75,6 +77,7 @@ class _ContainerEndpoints:
         self._settings = settings
         self._stop_hook = stop_hook
         self._tasks = tasks
+        self._volume_guard = volume_guard
         self._previews = previews
 
     def routes(self) -> list[web.RouteDef]:
@@ -117,6 +120,7 @@ class _ContainerEndpoints:
             host,
             body.networking_config,
             non_recursive_read_only=uses_non_recursive_ro_binds(request),
+            check_mounts=self._volume_guard.check_mounts,
         )
         return json_response(
             {
@@ -135,15 +139,28 @@ class _ContainerEndpoints:
         if request.query.get("checkpoint"):
             raise Unsupported("checkpoints are not supported: start the container without one")
         ref = _container_ref(request)
+        await self._check_volumes(ref)
         has_started = await self._start_finished_task(ref) or await self._containers.start(ref)
         return empty_response(204 if has_started else 304)
 
     async def _start_finished_task(self, ref: str) -> bool:
-        """On a development node, replace a stopped task's container. Return False for any other container."""
-        if self._settings.dev and (finished := await self._tasks.find(ref)):
-            await self._tasks.start(finished)
-            return True
-        return False
+        """Replace a stopped container of a `shoal up` service. Return False for any other container."""
+        container = self._containers.get(ref)
+        if not self._tasks.can_start(container):
+            return False
+        await self._tasks.start(container)
+        return True
+
+    async def _check_volumes(self, ref: str) -> None:
+        """Check a stopped standalone container again, because its volumes may have been placed or moved since its creation."""
+        container = self._containers.get(ref)
+        if TASK_LABEL in container.labels or container.running:
+            return
+        try:
+            await self._volume_guard.check_mounts(container.record.mounts)
+        except Conflict as error:
+            container.attach_waiters.fail(error)
+            raise
 
     async def stop(self, request: web.Request) -> web.Response:
         stopped = await self._containers.stop(
@@ -153,6 +170,7 @@ class _ContainerEndpoints:
 
     async def restart(self, request: web.Request) -> web.Response:
         ref = _container_ref(request)
+        await self._check_volumes(ref)
         if not await self._start_finished_task(ref):
             signal = request.query.get("signal", "")
             await self._containers.restart(ref, self._stop_hook, query_int(request, "t"), signal)
@@ -252,9 +270,9 @@ def routes(
     settings: DaemonSettings,
     containers: ContainerManager,
     stop_hook: StopHook,
-    manager: LocalManagerClient,
+    tasks: FinishedTaskStarter,
+    volume_guard: RemoteVolumeGuard,
     previews: PreviewAccess,
     catalog: ImageCatalog,
 ) -> list[web.RouteDef]:
-    tasks = FinishedTaskStarter(containers, manager)
-    return _ContainerEndpoints(settings, containers, stop_hook, tasks, previews, catalog).routes()
+    return _ContainerEndpoints(settings, containers, stop_hook, tasks, volume_guard, previews, catalog).routes()

@@ -115,6 +115,7 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     manually_stopped: bool = False
     stopped_by_daemon: bool = False  # the manual stop was the daemon's own decision, not a user's
     was_killed: bool = False  # its stop grace period expired
+    is_held: bool = False  # the manual stop was `docker stop`, not a kill or a part of a restart
     stopped_by_shutdown: bool = False
     has_input_ended: bool = False  # see `stopping.end_input`
     monitor_lost: bool = False  # see ExitStatus

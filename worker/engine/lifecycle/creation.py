@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -41,6 +41,8 @@ from worker.images.base import Image
 from worker.runtime.syscalls import makedirs_beneath, open_in_root
 from worker.volumes.base import ANONYMOUS_LABEL
 
+MountCheck = Callable[[Sequence[MountPoint]], Awaitable[list[str]]]  # returns warnings, or raises to reject the mounts
+
 
 async def create_container(
     parts: ContainerDeps,
@@ -54,12 +56,15 @@ async def create_container(
     id: str = "",
     non_recursive_read_only: bool = False,
     has_startup_probes: bool = False,
+    check_mounts: MountCheck | None = None,
 ) -> tuple[Container, list[str]]:
     """Create a container and return it with warnings. Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name)."""
     id = id or ids.random_hex_id()
     image = _resolve_image(parts, config.image)
     with parts.index.reserve_name(name or parts.index.generate_name(), id) as reserved:
         record, warnings = _build_record(parts, reserved, id, image, config, host, networking)
+        if check_mounts:
+            warnings += await check_mounts(record.mounts)
         if inherited and not config.hostname:
             record = _inherit_hostname(parts, record, inherited)
         process, mount = choose_selinux_labels(record.host, parts)

@@ -14,6 +14,7 @@ from common.reasons import ErrorCode
 from worker.engine.bundle import bundle_mounts
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
+from worker.engine.container.project_slots import find_held_container_ids
 from worker.engine.container.record import ContainerRecord
 from worker.engine.lifecycle import log_forwarding
 from worker.engine.lifecycle.stopping import kill
@@ -81,12 +82,16 @@ async def _remove_if_stopped(deps: ContainerDeps, container: Container, *, volum
 async def prune_containers(
     deps: ContainerDeps, containers: Sequence[Container], filters: QueryFilters
 ) -> tuple[list[str], int]:
-    """Remove the stopped containers that match `filters`. Return their IDs and the total bytes of their writable layers."""
+    """Remove the stopped containers that match `filters`. Return their IDs and the total bytes of their writable layers.
+
+    A server keeps held containers, whose services would otherwise stay down after a script's `docker start`.
+    """
+    held = set() if deps.settings.dev else find_held_container_ids(containers)
     cutoffs = [parse_datetime(text) for text in filters.values("until")]
     removed, freed = [], 0
     for container in containers:
         old = all(container.record.created < cutoff for cutoff in cutoffs)
-        if old and _is_stopped(container) and filters.matches_labels(container.labels):
+        if old and _is_stopped(container) and container.id not in held and filters.matches_labels(container.labels):
             try:
                 size = (await deps.images.container_sizes(container.id))[0]
                 await remove_container(deps, container)

@@ -113,6 +113,7 @@ async def _start_run(deps: ContainerDeps, container: Container, *, restart_count
         status="running", starting=False, pid=pid, exit_code=0, error="", oom_killed=False, manually_stopped=False,
         started_at=datetime.now(UTC), restart_count=restart_count, health=initial_health(container),
         stopped_by_shutdown=False, exit_unknown=False, stopped_by_daemon=False, monitor_lost=False, was_killed=False,
+        is_held=False,
     )  # fmt: skip
     deps.publish_event(container, "start")
     links.refresh_linking_hosts_files(deps, container)

@@ -26,14 +26,19 @@ log = structlog.get_logger()
 
 
 async def stop_container(
-    deps: ContainerDeps, container: Container, timeout: int | None = None, signal: str = ""
+    deps: ContainerDeps, container: Container, timeout: int | None = None, signal: str = "", *, hold: bool = False
 ) -> bool:
-    """Stop a container; return False if not running. `timeout` is seconds until SIGKILL (negative: never, None: its default)."""
+    """Stop a container; return False if not running. `timeout` is seconds until SIGKILL (negative: never, None: its default).
+
+    `hold` records that a user wants the container to stay stopped.
+    """
     signum = parse_signal(signal) if signal else stop_signal(container)
     if container.restarting and await _cancel_restart(deps, container):
         return True
     if not container.active:
         return False
+    if hold and not container.is_final_run:
+        container.set_state(is_held=True)
     grace = stop_grace_period(container) if timeout is None else timeout
     await _terminate(deps, container, signum, grace)
     deps.publish_event(container, "stop")

@@ -606,13 +606,25 @@ def check_invariants(reconciler) -> None:
 
 
 @pytest.mark.parametrize(("code", "state"), [(0, S.COMPLETE), (137, S.FAILED)])
-@pytest.mark.parametrize("mode", ["true", "development"])
-def test_manual_stop_is_reported_only_on_a_development_node(mode: str, code: int, state: TaskState) -> None:
-    assigned = msgspec.structs.replace(task(), service_annotations={COMPOSE_MODE_LABEL: mode})
-    exited = observed_container(phase=ContainerPhase.EXITED, exit_code=code, manually_stopped=True)
+@pytest.mark.parametrize(
+    ("mode", "command", "is_honored"),
+    [
+        ("true", "stop", True),
+        ("true", "kill", False),
+        ("development", "stop", True),
+        ("development", "kill", True),
+        ("", "stop", False),
+    ],
+)
+def test_manual_stop_is_reported_if_the_policy_honors_it(
+    mode: str, command: str, is_honored: bool, code: int, state: TaskState
+) -> None:
+    assigned = msgspec.structs.replace(task(), service_annotations={COMPOSE_MODE_LABEL: mode} if mode else {})
+    is_held = command == "stop"
+    exited = observed_container(phase=ContainerPhase.EXITED, exit_code=code, manually_stopped=True, is_held=is_held)
     status = next_status(TrackedTask(assigned, TaskStatus(state=S.RUNNING), exited), NOW)
     assert status.state is state
-    assert (status.reason == Reason.STOPPED_BY_USER) == (mode == "development")
+    assert (status.reason == Reason.STOPPED_BY_USER) == is_honored
 
 
 def test_task_starts_only_when_the_owner_of_its_namespace_runs() -> None:

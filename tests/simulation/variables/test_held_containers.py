@@ -1,0 +1,174 @@
+"""Tests that `docker stop` holds a container of a `shoal up` service, and what ends the hold."""
+
+import pytest
+from msgspec.structs import replace
+
+from cli.api.errors import ApiError
+from common.model import Task, TaskState, VolumePlacement
+from common.protocol import task_start, volume_locations
+from common.reasons import Reason
+from manager.state.tasks.slots import should_task_run
+from manager.store.base import PutObject
+from tests.simulation.sequences.world import NODES
+from tests.simulation.shutdowns import edit_node
+from tests.simulation.variables.checkout import Checkout
+
+
+def define(replicas: int = 1, image: str = "app", web: str = "app", placement: str = "{}") -> dict[str, str]:
+    deploy = f"{{replicas: {replicas}, placement: {placement}}}"
+    volumes = "[data:/data]" if replicas == 1 else "[]"
+    text = f"""
+services:
+  db: {{image: {image}, restart: always, volumes: {volumes}, deploy: {deploy}}}
+  web: {{image: {web}, restart: always}}
+volumes: {{data: {{}}}}
+"""
+    return {"compose.yaml": text}
+
+
+def deploy(laptop: Checkout, replicas: int = 1) -> list[Task]:
+    laptop.write(define(replicas))
+    laptop.shoal("up --wait")
+    return live_tasks(laptop)
+
+
+def live_tasks(laptop: Checkout, name: str = "db") -> list[Task]:
+    tasks = laptop.cluster.world.view.find(Task, "service", laptop.service(name)["ID"])
+    return sorted(filter(should_task_run, tasks), key=lambda task: task.slot)
+
+
+def read_status(laptop: Checkout) -> str:
+    return " ".join(laptop.shoal("status").split())
+
+
+def docker_stop(laptop: Checkout, *tasks: Task, state: TaskState = TaskState.FAILED) -> None:
+    world = laptop.cluster.world
+    for task in tasks:
+        current = world.view.get(Task, task.id)
+        status = replace(current.status, state=state, timestamp=world.now).with_reason(Reason.STOPPED_BY_USER)
+        world.commit(PutObject(replace(current, status=status)))
+    laptop.cluster.wait(60)
+
+
+def docker_start(laptop: Checkout, task: Task) -> None:
+    for _ in range(2):  # a node repeats the request
+        laptop.cluster.post(task_start.PATH.format(id=task.service_id, task=task.id), None)
+    laptop.cluster.wait(10)
+
+
+@pytest.mark.parametrize("state", [TaskState.COMPLETE, TaskState.FAILED])
+def test_hold_survives_a_leader_change_and_is_reported(laptop: Checkout, state: TaskState) -> None:
+    docker_stop(laptop, *deploy(laptop), state=state)
+    laptop.cluster.kill_leader()
+    laptop.cluster.wait(600)
+
+    assert live_tasks(laptop) == []
+    status = read_status(laptop)
+    assert "a user has stopped container shop_db.1" in status
+    assert "shoal start shop_db" in status
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+@pytest.mark.parametrize("command", ["compose start db", "compose restart db", "start", "up --wait"])
+def test_command_ends_the_hold(laptop: Checkout, command: str, replicas: int) -> None:
+    docker_stop(laptop, deploy(laptop, replicas)[0])
+    laptop.shoal(command)
+    laptop.cluster.wait(10)
+
+    assert len(live_tasks(laptop)) == replicas
+    assert "a user has stopped" not in read_status(laptop)
+
+
+def test_docker_start_ends_only_its_own_hold_on_the_same_node(laptop: Checkout) -> None:
+    tasks = deploy(laptop, 3)
+    docker_stop(laptop, *tasks)
+    for count, task in enumerate(reversed(tasks), 1):
+        docker_start(laptop, task)
+        assert [(each.slot, each.node_id) for each in live_tasks(laptop)] == [
+            (each.slot, each.node_id) for each in tasks[-count:]
+        ]
+
+
+def test_held_replica_is_reported(laptop: Checkout) -> None:
+    docker_stop(laptop, deploy(laptop, 2)[1])
+    output = read_status(laptop)
+    assert "a user has stopped container shop_db.2" in output
+    assert "shoal start shop_db" in output
+
+
+def test_replica_with_an_earlier_placement_is_held(laptop: Checkout) -> None:
+    tasks = deploy(laptop, 2)
+    laptop.write(define(2, placement="{constraints: [node.hostname!=none]}"))
+    laptop.shoal("up --wait")
+    docker_stop(laptop, tasks[0])
+    assert [task.id for task in live_tasks(laptop)] == [tasks[1].id]
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_commit_ends_the_hold_only_if_it_changes_the_service(laptop: Checkout, replicas: int) -> None:
+    def push(**images: str) -> None:
+        laptop.cluster.push("shop", define(replicas, **images))
+        laptop.shoal("stack sync shop")
+        laptop.cluster.wait(60)
+
+    laptop.shoal(f"stack follow -p shop {laptop.cluster.push('shop', define(replicas))}")
+    push()
+    docker_stop(laptop, live_tasks(laptop)[0])
+
+    push(web="app:2")
+    assert laptop.container()["Image"].startswith("app:2")
+    assert len(live_tasks(laptop)) == replicas - 1
+
+    push(web="app:2", image="app:2")
+    assert len(live_tasks(laptop)) == replicas
+
+
+def test_deploy_of_another_service_keeps_the_hold(laptop: Checkout) -> None:
+    docker_stop(laptop, *deploy(laptop))
+    laptop.write(define(web="app:2"))
+    laptop.shoal("up --wait web")
+    assert live_tasks(laptop) == []
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_hold_during_an_update_causes_no_rollback(laptop: Checkout, replicas: int) -> None:
+    old = {task.id for task in deploy(laptop, replicas)}
+    laptop.shoal("service update --detach --image app:2 shop_db")
+
+    def find_new() -> list[Task]:
+        return [task for task in live_tasks(laptop) if task.id not in old and task.status.state is TaskState.RUNNING]
+
+    laptop.cluster.world.run(60, lambda: bool(find_new()))
+    task = find_new()[0]
+    docker_stop(laptop, task)
+    laptop.cluster.wait(600)
+    assert laptop.container("db")["Image"].startswith("app:2")
+
+    docker_start(laptop, task)
+    laptop.cluster.wait(120)
+    assert laptop.service("db")["UpdateStatus"]["State"] == "completed"
+    assert len(find_new()) == replicas
+
+
+def test_volume_of_a_held_container_stays_on_a_paused_node(laptop: Checkout) -> None:
+    (task,) = deploy(laptop)
+    world = laptop.cluster.world
+    edit_node(world, task.node_id, "spec", availability="pause")
+    docker_stop(laptop, task)
+
+    (placement,) = world.view.all(VolumePlacement)
+    assert (placement.primary, placement.move_target) == (task.node_id, "")
+
+
+def test_container_of_a_swarm_service_does_not_start(laptop: Checkout) -> None:
+    laptop.shoal("service create --detach --name shop_plain app")
+    laptop.cluster.wait(10)
+    with pytest.raises(ApiError, match="its task has finished"):
+        docker_start(laptop, live_tasks(laptop, "plain")[0])
+
+
+def test_stack_volume_is_remote_for_all_nodes_but_its_primary(laptop: Checkout) -> None:
+    (task,) = deploy(laptop)
+    for node in NODES:
+        remote = laptop.cluster.post(volume_locations.PATH, {"node_id": node, "volumes": ["shop_data", "own"]})
+        assert [each["name"] for each in remote] == ([] if node == task.node_id else ["shop_data"])
