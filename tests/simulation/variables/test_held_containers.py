@@ -89,6 +89,18 @@ def test_docker_start_ends_only_its_own_hold_on_the_same_node(laptop: Checkout) 
         ]
 
 
+def test_worker_ends_a_hold_but_starts_no_stopped_service(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("manager.api.services.task_start.is_manager_request", lambda request, view: False)
+    (held,) = deploy(laptop)
+    docker_stop(laptop, held)
+    docker_start(laptop, held)
+    (task,) = live_tasks(laptop)
+
+    laptop.shoal("compose stop db")
+    with pytest.raises(ApiError, match="run `shoal start shop_db` on a manager"):
+        docker_start(laptop, task)
+
+
 def test_held_replica_is_reported(laptop: Checkout) -> None:
     docker_stop(laptop, deploy(laptop, 2)[1])
     output = read_status(laptop)
