@@ -17,7 +17,6 @@ from common.compose.volume_options import REPLACES
 from common.model import Node, Service, ServiceSpec, SlotPin, Task, TaskState
 from common.model.shared import Mount
 from common.model.slot_pin import PATH_NON_EMPTY
-from common.model.variables import ServiceFootprint
 from common.project_paths import (
     CONFIG_FILE,
     CONTENT_POLICY_LABEL,
@@ -33,6 +32,7 @@ from common.specs.volume_placement import is_placeable_volume
 from manager.stacks.checkouts.project_deploys import list_dropped_services
 from manager.stacks.deploys.footprints import (
     DeployedFootprints,
+    describe_footprint,
     image_repository,
     list_mounts,
     may_start_empty,
@@ -115,9 +115,10 @@ class ReplacementFinder:
 
     def _find_replaced_mounts(self, updated: Collection[str], created: Collection[str]) -> Iterator[Replacement]:
         for key, spec in self._prepared.services.items():
-            footprint = self._deployed.find(key) or self._find_predecessor(spec)
+            footprint = self._deployed.find(key)
+            former = footprint.data_mounts.items() if footprint else self._list_abandoned_mounts(spec)
             mounts = _index_mounts(spec)
-            for target, old in footprint.data_mounts.items():
+            for target, old in former:
                 for new in _find_mounts_in_place(mounts, target):
                     if key not in updated and new.source not in created:
                         continue
@@ -126,10 +127,21 @@ class ReplacementFinder:
                     if self._starts_empty(spec, new) and self._has_data(old):
                         yield Replacement(key, target, old, new)
 
-    def _find_predecessor(self, spec: ServiceSpec) -> ServiceFootprint:
-        """Return the footprint of a service of the same image that this deploy removes, or would remove without an earlier `down`."""
+    def _list_abandoned_mounts(self, spec: ServiceSpec) -> list[tuple[str, str]]:
+        """Return the targets and sources of the data mounts that no new service of this image takes over from a predecessor.
+
+        That is a service of the same image which this deploy removes, or would remove without an earlier `down`.
+        """
         image = image_repository(spec)
-        return next((each for each in self._predecessors if each.image == image), ServiceFootprint())
+        mounts = [pair for each in self._predecessors if each.image == image for pair in each.data_mounts.items()]
+        if not mounts:
+            return []
+
+        added = (
+            describe_footprint(each) for key, each in self._prepared.services.items() if not self._deployed.find(key)
+        )
+        kept = {pair for each in added if each.image == image for pair in each.data_mounts.items()}
+        return [pair for pair in mounts if pair not in kept]
 
     def _find_replaced_anonymous_volumes(self, detachments: Iterable[Detachment]) -> Iterator[Replacement]:
         for each in detachments:

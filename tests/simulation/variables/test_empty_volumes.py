@@ -84,6 +84,28 @@ def test_service_that_was_deleted_earlier_or_is_in_another_file_is_not_renamed(s
     assert HARM not in shop.shoal("up -d")
 
 
+def write_databases(laptop: Checkout, **mounts: str) -> None:
+    services = ", ".join(f"{key}: {{image: db, volumes: ['{mount}']}}" for key, mount in mounts.items())
+    volumes = ", ".join(f"{mount.partition(':')[0]}: {{}}" for mount in mounts.values())
+    laptop.write({"compose.yaml": f"services: {{{services}}}\nvolumes: {{{volumes}}}"})
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_service_can_be_added_next_to_a_renamed_one_that_keeps_its_volume(shop: Checkout, is_down: bool) -> None:
+    if is_down:
+        shop.shoal("down")
+    write_databases(shop, main="data:/db/data", stats="stats:/db/data")
+    assert HARM not in shop.shoal("up -d")
+
+
+@pytest.mark.parametrize("target", ["/db/data", "/dumps"])
+def test_each_removed_service_of_the_image_can_be_the_predecessor(laptop: Checkout, target: str) -> None:
+    write_databases(laptop, backup="dumps:/dumps", db="data:/db/data")
+    laptop.shoal("up --wait")
+    write_databases(laptop, postgres=f"new:{target}")
+    assert HARM in laptop.shoal("up -d", code=1)
+
+
 @pytest.mark.parametrize("is_down", [False, True])
 def test_renamed_service_of_the_same_image_stops(shop: Checkout, is_down: bool) -> None:
     if is_down:
