@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.errors import NoSpace, Unavailable
+from common.errors import InvalidArgument, NoSpace, NotFound, Unavailable
 from common.model import Node, Service, Task, VolumePlacement
 from common.protocol.node_data import (
     LEAVE_WARNINGS_PATH,
@@ -25,7 +26,7 @@ from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.state.backups.backup_repositories import can_copy_backups, find_targets_lost_with_node
 from manager.state.images.image_waits import describe_image_wait_remedy, find_image_wait_status
 from manager.state.images.standby import find_move_image_error, is_move_target_pulling
-from manager.state.lookup import find_object, node_name, require_object
+from manager.state.lookup import node_name, require_object
 from manager.state.removal.node_data import (
     describe_data_lost_with_cluster,
     describe_data_lost_with_node,
@@ -45,15 +46,14 @@ class NodeRemovalWarningsApi(Endpoints):
     async def get_warnings(self, request: web.Request) -> web.Response:
         """Report the node's data, except for the volumes that draining the nodes in `drain` would move.
 
-        The nodes in `drain` and `remove` leave with it. `node rm` skips a name that does not exist, and so does `remove`.
+        The nodes in `drain` and `remove` leave with it.
         """
         view = self._context.view
         node = require_object(view, Node, request.match_info["id"])
         drained = [require_object(view, Node, id) for id in request.query.getall("drain", [])]
         plan = DrainPlan(view, drained)
         images = http.query_bool(request, "images", default=True)
-        named = (find_object(view, Node, name) for name in request.query.getall("remove", []))
-        removed = [each for each in named if each and each.id != node.id]
+        removed = [each for each in _find_nodes(view, request.query.getall("remove", [])) if each.id != node.id]
         for each in removed:  # so that its images and backups do not count as copies
             plan.view.put(replace(each, status=replace(each.status, state="down")))
         removed_with = [each.id for each in (*drained, *removed)]
@@ -73,6 +73,13 @@ class NodeRemovalWarningsApi(Endpoints):
             platform_stops=[*describe_platform_stops(plan.view, node)],
         )
         return http.json_response(report)
+
+
+def _find_nodes(view: StoreView, names: Iterable[str]) -> Iterator[Node]:
+    """Skip the names that are unknown or ambiguous, because `node rm` still removes the other nodes."""
+    for name in names:
+        with suppress(NotFound, InvalidArgument):
+            yield require_object(view, Node, name)
 
 
 def _report_task_waits(view: StoreView, node: Node) -> Iterator[ImageWaitReport]:

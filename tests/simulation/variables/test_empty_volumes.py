@@ -228,3 +228,15 @@ def test_removal_of_two_nodes_counts_neither_as_a_copy(laptop: Checkout) -> None
     assert laptop.cluster.get(f"/shoal/v1/cluster/node-data/{first}?remove=unknown")["Warnings"] == []
     assert "volume data exists only on" in laptop.shoal(f"node rm -f {first} {second}", code=1)
     assert world.view.get(Node, first)
+
+
+def test_ambiguous_name_does_not_hide_the_loss_of_another_node(laptop: Checkout) -> None:
+    laptop.shoal("service create -d --name db --mount source=data,target=/data db")
+    world = laptop.cluster.world
+    *twins, holder = world.view.all(Node)
+    world.commit(PutObject(replace(holder, description=replace(holder.description, volumes=["data"]))))
+    for node in twins:
+        world.commit(PutObject(replace(node, description=replace(node.description, hostname="rejoined"))))
+
+    assert "volume data exists only on" in laptop.shoal(f"node rm -f {holder.id} rejoined", code=1)
+    assert world.view.get(Node, holder.id)
