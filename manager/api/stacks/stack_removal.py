@@ -103,15 +103,16 @@ class StackRemovalApi(Endpoints):
         body = with_selection(view, stack, body, self._context.vault)
         changes, response = _plan_removal(view, stack, body, remove)
         removed = _step_names(response["Steps"], "service")
+        # Without files, -v finds no volume of a stack that is already removed, so its data still needs these records.
+        forgets = body.volumes and bool(response["Steps"])
         if body.services is None:
+            has_scope = body.volumes and body.scope is not None  # it tells whose data stays
             records = record_stack_removal(
-                view, stack, self._context.vault, removes_volumes=body.volumes, scope=body.scope
+                view, stack, self._context.vault, removes_volumes=forgets or has_scope, scope=body.scope
             )
         else:
             records = record_service_removal(view, stack, self._context.vault, removed)
         records = [*with_unselected_services(view, stack, records, removed, _list_selected_names(view, stack, body))]
-        # Without files, -v finds no volume of a stack that is already removed, so its data still needs these records.
-        forgets = body.volumes and bool(response["Steps"])
         records = [*with_removed_footprints(view, stack, records, removed, forgets=forgets)]
         records = [*with_former_deploys(view, stack, records, removed, removes_volumes=forgets)]
         return [*changes, *records], response

@@ -77,6 +77,15 @@ def test_job_without_its_secret_stops_with_one_finding(
     expect_pass(pipeline.start_job(), KEY="rotated")
 
 
+def test_removal_that_finds_no_volume_keeps_the_source_of_a_secret(pipeline: Pipeline) -> None:
+    pipeline.commit(PLAIN)
+    job = pipeline.start_job()
+    expect_pass(job, KEY="hunter2")
+    job.shoal("down")
+    job.shoal("down -v -p shop")
+    expect_stop(job, LOSS)
+
+
 @pytest.mark.parametrize("line", ["KEY=", "", "KEY=sample"])
 @pytest.mark.parametrize("web", [PLAIN, DEFAULT, ENV_FILE, INHERITED])
 def test_generated_env_file_can_rotate_a_secret_but_not_lose_it(pipeline: Pipeline, web: str, line: str) -> None:
