@@ -195,11 +195,18 @@ def _describe_replacements(replacements: Collection[_Replacement]) -> str:
         for each in replacements
     ]
     if movable := [each for each in replacements if each.can_move]:
-        sentences.append(f"To keep the data, add {_format_settings(MOVED_FROM, movable)} at the top level")
+        sentences.append(f"To keep the data, add {_format_moves(movable)} at the top level")
     if others := dict.fromkeys(_show(each.old) for each in replacements if not each.can_move):
         sentences.append(f"To keep the data, mount {', '.join(others)} as before")
     sentences.append(f"To start without it, add {_format_settings(REPLACES, replacements)}, which deletes nothing")
     return ". ".join(sentences)
+
+
+def _format_moves(moves: Collection[_Replacement]) -> str:
+    """Only the user knows the pairs if several renamed services mount the same target. A wrong one gives a service another's data."""
+    if len({each.old for each in moves}) == len({each.new for each in moves}) == len(moves):
+        return _format_settings(MOVED_FROM, moves)
+    return f"`x-shoal: {{paths: {{NEW_PATH: {{{MOVED_FROM}: OLD_PATH}}}}}}` for each renamed path"
 
 
 def _format_settings(setting: str, replacements: Collection[_Replacement]) -> str:

@@ -249,3 +249,14 @@ def test_only_the_innermost_former_mount_is_replaced(tmp_path):
     deployed = after(plan(checkout(tmp_path, {"db": ["./a:/lib", "./b:/lib/data"]})))
     settings = suggested_settings(checkout(tmp_path, {"db": ["./c:/lib/data"]}), deployed)
     assert settings[-1] == "x-shoal: {paths: {./c: {replaces: ./b}}}"
+
+
+def test_refusal_does_not_guess_which_renamed_service_had_which_path(tmp_path):
+    first = plan(checkout(tmp_path, {"db": ["./a:/data"], "cache": ["./b:/data"]}))
+    renamed = {"postgres": ["./a2:/data"], "redis": ["./b2:/data"]}
+    keep, _ = suggested_settings(checkout(tmp_path, renamed), after(first))
+    assert keep == "x-shoal: {paths: {NEW_PATH: {moved_from: OLD_PATH}}}"
+
+    moves = "x-shoal: {paths: {./a2: {moved_from: ./a}, ./b2: {moved_from: ./b}}}"
+    moved = plan(checkout(tmp_path, renamed, extra=moves), after(first))
+    assert {(mount.service, mount.root) for mount in data_mounts(moved.project)} == {("postgres", "a"), ("redis", "b")}
