@@ -5,6 +5,7 @@ No revision remains to compare with, as guard/other_files.py does, so the earlie
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Sequence
 
 from cli.escape import escape_control_chars
@@ -15,6 +16,8 @@ from cli.stack.deployed.stack import DeployedStack
 from common.composefile.load import load_compose
 from common.composefile.normalize import normalize_project
 from common.errors import InvalidArgument
+
+_NO_PATHS = re.compile("(?!)")  # a command that forgets a file often lacks its required variables too
 
 
 def check_dropped_files(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
@@ -46,6 +49,7 @@ def _list_lost_protections(checkout: Checkout, files: Sequence[str], services: C
             directory=compose.directory,
             name=compose.name,
             reader=compose.reader,
+            needed_paths=_NO_PATHS,
         )
         former = normalize_project(loaded)
     except InvalidArgument:  # the files have changed since, and cannot be deployed together

@@ -289,6 +289,14 @@ def test_fewer_files_cannot_drop_a_protection_after_down(pipeline: Pipeline, fla
     expect_pass(job, flags)
 
 
+def test_omitted_file_is_compared_after_down_without_its_required_variables(pipeline: Pipeline) -> None:
+    pipeline.commit("user: www", {"prod.yaml": "services: {web: {deploy: {replicas: 3}, user: '${KEY:?}'}}"})
+    job = pipeline.start_job()
+    expect_pass(job, "-f compose.yaml -f prod.yaml", KEY="hunter2")
+    job.shoal("down -p shop")
+    expect_stop(job, "Without prod.yaml, the stack would lose replicas of service web.")
+
+
 OVERRIDE = {"compose.override.yaml": "services: {web: {user: developer}}"}
 
 
