@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
@@ -48,6 +49,8 @@ def print_data_loss_warnings(warnings: Iterable[str]) -> None:
 def _fetch_losses(client: DaemonClient, path: str, removed: Sequence[str]) -> list[str]:
     try:
         plan: DataLossWarningsJson = client.get(path, remove=[*removed])
-    except ApiError:  # Docker Engine lacks the endpoint, and the command reports any other error
-        return []
+    except ApiError as error:
+        if removed and error.status >= HTTPStatus.INTERNAL_SERVER_ERROR:  # a node can always leave, though
+            raise
+        return []  # Docker Engine lacks the endpoint, and the command reports a bad name
     return [escape_control_chars(warning) for warning in plan["Warnings"] if warning not in plan.get("Notes", ())]
