@@ -80,9 +80,12 @@ def test_ten_releases_cut_no_upload_stall_no_job_and_undo_the_bad_ones(lab: Clus
 
                 if is_good:
                     working_release = release
+                else:
+                    assert ("service migrate:" if release.endswith("migration") else "service web:") in output
                 assert customers.read_records()["release"] == working_release
                 assert project.shoal("service", "run", "saas_report") == working_release
             wait_for_old_tasks(project)
 
-        assert release.endswith("errors") or not traffic.failures
+        is_tried_on_visitors = release.endswith(("crash", "errors"))  # gunicorn listens before it loads the application
+        assert is_tried_on_visitors or not traffic.failures
         assert max(customers.read_records()["waits"]) <= MAX_JOB_WAIT * load_factor()

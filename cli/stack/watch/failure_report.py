@@ -27,9 +27,9 @@ def format_failure_report(client: DaemonClient, failed: DeployFailed) -> str:
     """Return the report. Details that cannot be fetched are omitted, so that they never hide the cause."""
     lines = [failed.heading] if failed.heading else []
     has_reported_others = False
-    for number, failure in enumerate(failed.failures):
+    for number, failure in enumerate(sorted(failed.failures, key=_has_followed_another_failure)):
         lines.append(failure.cause)
-        if failure.service is None or _is_superseded(failure):
+        if failure.service is None or _is_superseded(failure) or _has_followed_another_failure(failure):
             continue
         if number < MAX_DETAILED_SERVICES and not failure.health.dependency_failed:
             lines += _format_log_lines(client, failure.service)

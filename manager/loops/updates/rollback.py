@@ -391,7 +391,7 @@ class _RollbackPlanner:
         return serves_requests(service) and any(is_exposed(each.spec) for each in (service, *dependents))
 
     def _record_progress(self, stack: Stack) -> Stack:
-        """Record the rollback of the services that had already reached the current revision, or their return to it."""
+        """Record the services' rollback, or their return to the current revision. Clients must see a cause with its effects."""
         revision = stack.current_revision
         progress = dict(revision.progress)
         for key, each in revision.progress.items():
@@ -399,7 +399,7 @@ class _RollbackPlanner:
             cause = self._job_causes.get(each.service_id)
             if restored and cause and self._leaves_version(restored, each.spec_version):
                 progress[key] = replace(each, state=ROLLED_BACK, error=cause)
-            elif restored and each.state == STABLE and self._leaves_version(restored, each.spec_version):
+            elif restored and each.state in (DEPLOYING, STABLE) and self._leaves_version(restored, each.spec_version):
                 progress[key] = with_rollback(restored, each)
             elif restored and each.state == ROLLED_BACK and self._undoes_rollback_of(restored, each.spec_version):
                 progress[key] = replace(each, state=DEPLOYING, error="", failed_task="")

@@ -104,6 +104,8 @@ def test_job_follows_a_service_with_its_image(laptop: Checkout) -> None:
     release(laptop, "1")
     output = release(laptop, "2", 1, web=CRASH)
     assert "the job keeps its previous version because web, which has the same image, was rolled back" in output
+    assert output.index("service web:") < output.index("service invoices:")
+    assert "Serving now in" not in output
     wait_for_runs(laptop)
     assert images(laptop) == ["app:1", "app:1", "backup:2", "app:2"]
 
