@@ -229,6 +229,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `revert_to`: a set-aside volume on the next primary that replaces the current data. It is cleared once that node uses it.
     - `pending_removal`: the volume is being removed from all nodes. `lineage` then moves to `removed_lineage`.
     - `released`: tasks may start with an empty volume on another node (manager/loops/volumes/volume_failover.py).
+    - `removed_primary`: the ID of the last primary that was removed from the cluster with the data. Releases before 0.9.0 did not set it.
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volumes/volume_losses.py). Nodes receive only their epochs.
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
     - `path_history`, `path_services`: the PathHistory of a project volume whose path was renamed. Nodes do not receive them.
@@ -262,6 +263,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     pending_removal: bool = msgspec.field(name="Leaving", default=False)
     removed_lineage: str = ""
     released: bool = False
+    removed_primary: str = ""
     states: dict[str, VolumeState] = {}
     losses: list[VolumeLoss] = []
     former_mounts: list[tuple[str, str, str]] = []

@@ -48,7 +48,7 @@ Your data needs the old passwords and keys: the values that this server's tasks 
 If you have a cluster backup, `shoal cluster restore` on a new server keeps all of these instead.
 Volumes that are not listed, including anonymous ones, start empty."""
 _SAME_CLUSTER_NOTICE = """This server keeps the cluster's state, and removes the other node.
-Volumes that only the other server had start empty, or wait for a restore if they have a backup schedule."""
+Volumes that only the other server had wait until you restore them, or choose to start them empty."""
 
 
 @dataclass(frozen=True)

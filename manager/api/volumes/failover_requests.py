@@ -18,7 +18,8 @@ from manager.loops.volumes.failover_decision import FailoverDecision, LeaderAges
 from manager.loops.volumes.failover_groups import decide_group_failovers
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volumes.colocation import colocated_volumes
-from manager.state.volumes.volumes import describe_promise_end, describe_requested_failover
+from manager.state.volumes.reproducible import is_reproducible
+from manager.state.volumes.volumes import describe_promise_end, describe_requested_failover, has_replica
 from manager.store.base import StoreView
 
 _ALL_TIMEOUTS_EXPIRED = LeaderAges(
@@ -78,7 +79,11 @@ def describe_group_request(view: StoreView, group: Sequence[VolumePlacement]) ->
     leaving = [member.spec.name for member in _select_leaving(others, decisions)]
     if leaving:
         lines.append(f"These volumes fail over with it: {summarize_names(leaving)}.")
-    for name in (member.spec.name for member in others if member.spec.name not in leaving):
+    for member in (member for member in others if member.spec.name not in leaving):
+        name = member.spec.name
+        if is_reproducible(view, name) and not has_replica(view, member):
+            lines.append(f"Volume {name} is then recreated from the project's files.")
+            continue
         wait = decisions[name].wait
         reason = (
             wait.blocker

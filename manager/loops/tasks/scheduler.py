@@ -325,8 +325,8 @@ def _node_changed(change: ObjectChange) -> bool:
 def _location_fields(placement: VolumePlacement) -> object:
     holders = {id: state.taken_at == EPOCH for id, state in placement.states.items() if state.epoch}
     flags = placement.chosen, placement.unverified, placement.closed, placement.released, placement.failover_wait
-    has_schedule = placement.spec.backup is not None  # such a volume does not start empty after its node's removal
-    return placement.primary, placement.move_target, placement.epoch, placement.lineage, flags, holders, has_schedule
+    settings = placement.spec.backup is None, placement.spec.reprovision  # see `needs_restore_if_lost`
+    return placement.primary, placement.move_target, placement.epoch, placement.lineage, flags, holders, settings
 
 
 def _placement_changed(change: ObjectChange) -> bool:

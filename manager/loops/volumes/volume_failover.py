@@ -51,6 +51,7 @@ from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.data_images import find_writer_images, merge_writer_images
 from manager.state.volumes.final_syncs import has_final_sync
 from manager.state.volumes.group_locations import find_socket_group_volumes
+from manager.state.volumes.reproducible import is_reproducible
 from manager.state.volumes.volume_lineage import (
     changed_volume_names,
     choose_volume_data,
@@ -182,6 +183,7 @@ class VolumePlacementLoop:
             decision = decisions[member.spec.name]
             updated = _apply_decision(view, current, decision)
             updated = _follow_group_if_empty(view, updated, kept)
+            updated = _recreate_with_group(view, updated, kept)
             if member.spec.name not in decision.successors and not describe_placement_conflict(view, updated):
                 updated = volume_moves.advance_volume_move(
                     view, updated, blockers.get(member.move_target, ()), target_id
@@ -260,6 +262,28 @@ def _follow_group_if_empty(
         return placement
     (node_id,) = primaries
     if node_id == placement.primary or not _is_absent_from(view, placement, node_id):
+        return placement
+    return choose_volume_data(view, placement, node_id)
+
+
+def _recreate_with_group(
+    view: StoreView, placement: VolumePlacement, group: Sequence[VolumePlacement]
+) -> VolumePlacement:
+    """Recreate a volume of project files whose primary is down, once the other data of its services is on another node.
+
+    That is the case after a restore. If the old primary returns, it sets its volume aside.
+    """
+    if is_primary_ready(view, placement) or has_replica(view, placement):
+        return placement
+    if not is_reproducible(view, placement.spec.name):
+        return placement
+
+    ready = (member for member in group if is_node_reachable(view, member.primary))
+    primaries = {member.primary for member in ready if member.chosen or is_primary_available(view, member)}
+    if len(primaries) != 1:
+        return placement
+    (node_id,) = primaries
+    if not _is_absent_from(view, placement, node_id):
         return placement
     return choose_volume_data(view, placement, node_id)
 

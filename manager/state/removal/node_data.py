@@ -26,11 +26,11 @@ from manager.state.backups.backup_repositories import (
 )
 from manager.state.lookup import node_name, summarize_names
 from manager.state.references import ReferenceReason, find_references, referencing_services
-from manager.state.volumes.reproducible import is_reproducible
+from manager.state.volumes.reproducible import has_only_project_files, is_reproducible
 from manager.state.volumes.restore_waits import describe_restore_wait, needs_restore_if_lost
 from manager.state.volumes.slot_pins import all_pins, describe_pin_reasons, repin_command
 from manager.state.volumes.volume_lineage import find_replica_states, find_reported_copies
-from manager.state.volumes.volume_losses import record_volume_loss
+from manager.state.volumes.volume_losses import record_primary_removal
 from manager.state.volumes.volumes import (
     assign_volume_primary,
     desired_placement_spec,
@@ -134,11 +134,11 @@ def _abandon_volume(
 ) -> VolumePlacement:
     if _is_recreated(view, placement, leaving):
         return replace(placement, lineage="")  # the next task starts a new one
-    return record_volume_loss(view, placement, cause)
+    return record_primary_removal(view, placement, cause)
 
 
 def _is_recreated(view: StoreView, placement: VolumePlacement, leaving: Collection[str]) -> bool:
-    return not _find_remaining_replicas(view, placement, leaving) and is_reproducible(view, placement.spec.name)
+    return not _find_remaining_replicas(view, placement, leaving) and has_only_project_files(view, placement.spec.name)
 
 
 def _find_remaining_replicas(

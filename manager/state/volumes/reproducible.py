@@ -2,12 +2,13 @@
 
 That requires all of these. If anything is unknown, the volume counts as the application's data.
 
-1. Services mount the volume, and each mount names an image with its files.
+1. Each mount of the volume names an image with its files. If no service mounts it, the next deploy brings those.
 2. It has no backup schedule, which declares that it holds data.
 3. Its primary, or without a placement every node that has it, last reported that it holds only the files of its image.
 4. That report does not predate a restore of the cluster's state.
 
-The application may have written to it after the report. Callers must therefore tell the user that they recreate a volume.
+The application may have written to it after the report. Callers must therefore tell the user that they recreate a volume,
+unless its node stays in the cluster, and sets the old one aside.
 """
 
 from __future__ import annotations
@@ -25,13 +26,21 @@ from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import StoreView
 
 
-def is_reproducible(view: StoreView, name: str) -> bool:
+def has_only_project_files(view: StoreView, name: str) -> bool:
     reports = _find_current_copies(view, name)
     if not reports or any(node.description.from_backup or not copy.matches_image for node, copy in reports):
         return False
 
-    services = [service for service in view.find(Service, "volume", name) if not service.pending_delete]
-    return bool(services) and all(project_volume_images(each.spec.task_template).get(name) for each in services)
+    return all(project_volume_images(each.spec.task_template).get(name) for each in _find_users(view, name))
+
+
+def is_reproducible(view: StoreView, name: str) -> bool:
+    """Return whether the services that are deployed now can recreate the volume."""
+    return has_only_project_files(view, name) and bool(_find_users(view, name))
+
+
+def _find_users(view: StoreView, name: str) -> list[Service]:
+    return [service for service in view.find(Service, "volume", name) if not service.pending_delete]
 
 
 def is_currently_reproducible(view: StoreView, name: str) -> bool:

@@ -1,7 +1,8 @@
 """Decides which volumes wait for a user once a node is removed with their only copy, and describes how to end that wait.
 
-A backup schedule declares that the data matters. The wait is a conflict (manager/state/volumes/volume_lineage.py), so no task starts
-on an empty volume, and no schedule backs one up.
+Every volume that had data waits. A volume that holds only project files has none: the removal clears its lineage
+(manager/state/volumes/reproducible.py). The wait is a conflict (manager/state/volumes/volume_lineage.py), so no task starts on an empty
+volume, and no schedule backs one up.
 """
 
 from __future__ import annotations
@@ -20,11 +21,17 @@ from manager.store.indices import TEMPLATE_KEY
 def needs_restore_if_lost(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the volume must not start empty. One that belongs to a slot may, because the other members have its data."""
     has_data = bool(placement.lineage or placement.chosen) and not placement.pending_removal
-    if not has_data or placement.spec.backup is None or placement.spec.reprovision:
+    if not has_data or placement.spec.reprovision or placement.owner or _was_abandoned_before_upgrade(view, placement):
         return False
     mounts = (mount for service in view.find(Service, "volume", TEMPLATE_KEY) for mount in _volume_mounts(service))
     templates = (mount.source for mount in mounts if TEMPLATE_KEY in mount.source)
     return not any(matches_mount_source(template, placement.spec.name) for template in templates)
+
+
+def _was_abandoned_before_upgrade(view: StoreView, placement: VolumePlacement) -> bool:
+    """Return whether a release before 0.9.0 removed the primary, and announced an empty start because there was no backup schedule."""
+    is_removed = view.get(Node, placement.primary) is None
+    return is_removed and placement.removed_primary != placement.primary and placement.spec.backup is None
 
 
 def describe_restore_wait(view: StoreView, placement: VolumePlacement, leaving: Collection[str] = ()) -> str:
@@ -36,7 +43,7 @@ def describe_restore_wait(view: StoreView, placement: VolumePlacement, leaving: 
     if placement.backed_up_at == EPOCH:
         return (
             f"no scheduled backup of it is known, so its tasks wait until an admin runs {choose} to start without data, "
-            "or restores another backup"
+            f"or restores another backup with `shoal volume restore {name} --from TARGET --on {node}`"
         )
     return f"its tasks wait until an admin runs {restore}, or {choose} to start without data"
 

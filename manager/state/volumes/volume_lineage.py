@@ -2,8 +2,8 @@
 
 Nodes know more than the store if the cluster state was restored from a backup, or if the volume predates its placement. If their
 reports identify the current data, the placement follows them. If they do not, the volume has a conflict: its tasks wait, and it neither
-moves nor fails over, until the missing node reports or a user runs `shoal volume choose`. So does a volume with a backup schedule whose
-only copy was on a removed node.
+moves nor fails over, until the missing node reports or a user runs `shoal volume choose`. So does a volume whose only copy was on a
+removed node.
 """
 
 from __future__ import annotations

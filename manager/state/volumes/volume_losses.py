@@ -62,6 +62,11 @@ def record_volume_loss(
     return replace(placement, losses=[*placement.losses, loss][-MAX_LOSSES:])
 
 
+def record_primary_removal(view: StoreView, placement: VolumePlacement, cause: str) -> VolumePlacement:
+    """Return the placement of a volume whose primary is being removed from the cluster with its data."""
+    return replace(record_volume_loss(view, placement, cause), removed_primary=placement.primary)
+
+
 def record_diverged_replicas(
     view: StoreView, placement: VolumePlacement, previous: Mapping[str, VolumeState]
 ) -> VolumePlacement:

@@ -1,7 +1,7 @@
 """Generates operator commands and failures for one database, and checks that it loses no data silently.
 
 The invariant: every acknowledged row is present, or the user deleted it, or a reported loss covers it. A loss that names the time of a
-replica covers only the rows that were written after that time. If the volume has a backup schedule, the removal of its node
+replica covers only the rows that were written after that time. The removal of the node with its only copy
 covers nothing: the database must wait until the user restores it or chooses to start empty.
 """
 
@@ -277,7 +277,7 @@ class DataSafetyModel:
         losses = self._cluster.list_losses()
         for loss in {*losses} - self._seen_losses:
             self._seen_losses.add(loss)
-            must_wait = self._settings.has_backup_schedule and loss.is_node_removal and not loss.kept_until
+            must_wait = loss.is_node_removal and not loss.kept_until
             if not must_wait:
                 self._excused |= {row for row, since in self._required.items() if since >= loss.kept_until}
             self._record(f"  reported: {loss.id}")

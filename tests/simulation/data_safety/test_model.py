@@ -75,7 +75,7 @@ def trust_the_restored_state(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(lineage_rules, "_find_newer_copies", lambda view, placement: [])
 
 
-def start_empty_despite_the_schedule(patch: pytest.MonkeyPatch) -> None:
+def start_empty_after_a_removal(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(lineage_rules, "needs_restore_if_lost", lambda view, placement: False)
 
 
@@ -88,7 +88,7 @@ def start_empty_despite_the_schedule(patch: pytest.MonkeyPatch) -> None:
         (remember_old_handovers, "move back_up_cluster restore_cluster down_volumes", 19),
         (identify_volumes_by_name, "wipe", 0),
         (trust_the_restored_state, "crash back_up_cluster restore_cluster", 0),
-        (start_empty_despite_the_schedule, "remove_node", 1),
+        (start_empty_after_a_removal, "remove_node", 1),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )

@@ -1,4 +1,4 @@
-"""Tests that a volume with a backup schedule waits for a user once a node is removed with its only copy."""
+"""Tests that a volume waits for a user once a node is removed with its only copy."""
 
 import re
 from collections.abc import Iterator
@@ -19,6 +19,7 @@ pytestmark = pytest.mark.long
 
 SETTLE_TIME = 80  # seconds
 SCHEDULED = StackSettings(copies=0, has_backup_schedule=True)
+PLAIN = StackSettings(copies=0)
 World = SimulatedDatabaseCluster
 
 
@@ -69,9 +70,12 @@ def test_database_waits_for_the_restore_that_the_removal_names(world: World) -> 
     assert world.read_rows() == {1}
 
 
-def test_database_without_a_backup_yet_is_offered_only_an_empty_start(world: World) -> None:
-    remove(world, start_database(world))
-    assert "shoal volume restore" not in world.waiting_reason()
+@pytest.mark.parametrize("settings", [SCHEDULED, PLAIN])
+def test_database_without_a_known_backup_waits_for_an_empty_start(world: World, settings: StackSettings) -> None:
+    (warning,) = remove(world, start_database(world, settings))
+    assert "no scheduled backup of it is known, so its tasks wait" in warning
+    assert f"`shoal volume restore {VOLUME} --from TARGET --on " in world.waiting_reason()
+    assert world.read_rows() is None
     assert world.choose(suggested_machine(world, rf"`shoal volume choose {VOLUME} (\w+) --empty`"), empty=True)
     world.wait(SETTLE_TIME)
     assert world.read_rows() == set()
@@ -107,18 +111,17 @@ def test_wait_ends_when_the_volume_is_deleted(world: World) -> None:
     assert world.read_rows() == set()
 
 
-def test_wait_ends_when_the_schedule_is_dropped(world: World) -> None:
+def test_wait_continues_when_the_schedule_is_dropped(world: World) -> None:
     remove(world, start_database(world))
-    world.up(StackSettings(copies=0))
+    world.up(PLAIN)
     world.wait(SETTLE_TIME)
-    assert world.read_rows() == set()
+    assert world.read_rows() is None
 
 
-@pytest.mark.parametrize(("settings", "rows"), [(StackSettings(copies=0), set()), (SCHEDULED._replace(copies=1), {1})])
-def test_other_volumes_do_not_wait(world: World, settings: StackSettings, rows: set[int]) -> None:
-    (warning,) = remove(world, start_database(world, settings))
+def test_volume_with_a_replica_does_not_wait(world: World) -> None:
+    (warning,) = remove(world, start_database(world, SCHEDULED._replace(copies=1)))
     assert "wait" not in warning
-    assert world.read_rows() == rows
+    assert world.read_rows() == {1}
 
 
 def test_removal_of_the_last_replica_announces_the_wait(world: World) -> None:
@@ -164,8 +167,8 @@ def test_restored_volume_that_no_task_has_used_waits_too(world: World) -> None:
 
 
 def test_restored_volume_without_a_schedule_is_reported_lost(world: World) -> None:
-    remove(world, restore_without_starting(world, StackSettings(copies=0)))
-    assert world.read_rows() == set()
+    remove(world, restore_without_starting(world, PLAIN))
+    assert world.read_rows() is None
     assert len(world.list_losses()) == 1
 
 

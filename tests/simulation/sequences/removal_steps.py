@@ -1,4 +1,4 @@
-"""Removes a node with the only copy of a volume, which must wait for a user if it has a backup schedule. This requires virtual time."""
+"""Removes a node with the only copy of a volume, which must wait for a user. This requires virtual time."""
 
 import json
 import re
@@ -36,10 +36,9 @@ class RemovalSteps:
             removal = self._run(directory, "node", "rm", "--yes", node)
             self._target.wait(_SETTLE_TIME)
 
-            require(("its tasks wait" in removal) == is_scheduled, "removal-announces-the-wait", removal)
-            require(self._is_running() != is_scheduled, "only-scheduled-volume-waits", removal)
-            if is_scheduled:
-                self._follow_advice(directory)
+            require("its tasks wait" in removal, "removal-announces-the-wait", removal)
+            require(not self._is_running(), "lost-volume-waits", removal)
+            self._follow_advice(directory)
             self._run(directory, "down", "--volumes")
             self._target.wait(_SETTLE_TIME)
 
@@ -75,7 +74,7 @@ class RemovalSteps:
             output = self._target.run_command(directory, command, None).output
             advice = re.search(r"`shoal (volume choose [^`]+)`", output)
             require(advice, "wait-is-explained", f"{command}: {output}")
-        require(not self._is_running(), "only-scheduled-volume-waits", output)
+        require(not self._is_running(), "lost-volume-waits", output)
 
         self._run(directory, *advice[1].split())
         self._target.wait(_SETTLE_TIME)

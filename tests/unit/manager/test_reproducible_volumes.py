@@ -30,7 +30,7 @@ from manager.state.removal.node_data import (
     record_node_losses,
 )
 from manager.state.vault import Vault
-from manager.state.volumes.volumes import assign_volume_primary, nodes_with_volume
+from manager.state.volumes.volumes import NO_ELIGIBLE_NODE, assign_volume_primary, nodes_with_volume
 from manager.store.base import DeleteObject, PutObject, StoredObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
@@ -89,7 +89,6 @@ async def test_unchanged_volume_starts_on_any_node_without_a_loss() -> None:
         pytest.param([node(from_backup=True), service(), PLACEMENT], id="report from before a restore"),
         pytest.param([node(replace(UNCHANGED, lineage="b2")), service(), PLACEMENT], id="report on other data"),
         pytest.param([node(), service(image=""), PLACEMENT], id="no files"),
-        pytest.param([node(), PLACEMENT], id="no service"),
         pytest.param(
             [
                 node(),
@@ -106,6 +105,15 @@ async def test_other_volumes_count_as_data(objects: list[StoredObject]) -> None:
         [warning] = await remove_primary(store)
         assert "recreated" not in warning
         assert len(store.view().get(VolumePlacement, "v").losses) == 1
+        assert nodes_with_volume(store.view(), NAME, "db") == NO_ELIGIBLE_NODE
+
+
+async def test_unchanged_volume_of_a_stack_that_is_down_does_not_wait() -> None:
+    async with store_with(node(), PLACEMENT) as store:
+        assert not is_recreated_by_recovery(store)
+        [warning] = await remove_primary(store)
+        assert "is recreated from the project's files" in warning
+        assert nodes_with_volume(store.view(), NAME, "db") == frozenset()
 
 
 async def test_volume_is_recreated_if_its_replica_is_removed_with_it() -> None:
@@ -117,7 +125,7 @@ async def test_volume_is_recreated_if_its_replica_is_removed_with_it() -> None:
     assert (recreation.object.lineage, recreation.object.losses) == ("", [])
 
 
-@pytest.mark.parametrize(("is_unchanged", "outcome"), [(True, "is recreated"), (False, "services lose its data")])
+@pytest.mark.parametrize(("is_unchanged", "outcome"), [(True, "is recreated"), (False, "its tasks wait")])
 async def test_forced_quorum_names_a_volume_that_loses_all_copies(is_unchanged: bool, outcome: str) -> None:
     lost = [node(replace(UNCHANGED, matches_image=is_unchanged)), Node(id="n2")]
     states = {"n2": VolumeState(epoch=1, taken_at=datetime(2025, 1, 1, tzinfo=UTC))}
