@@ -682,7 +682,7 @@ class WorkerDaemon:
             *stats.routes(runtime, self._networks, containers),
             *stats.container_top_routes(runtime, containers),
             *usage.routes(self._sampler),
-            *volumes.routes(events, self._volumes, manager, previews),
+            *volumes.routes(events, self._volumes, manager, previews, self._task_volumes.find_placement, self._node_id),
             *system.SystemEndpoints(settings, events, self._images, containers, manager, membership).routes(),
             *diskusage.routes(self._images, self._volumes, containers, builder),
             *address.routes(settings, membership, self._api_listener),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -12,7 +12,8 @@ from common import limits
 from common.api import http
 from common.api.filters import QueryFilters
 from common.compose.names import STACK_LABEL
-from common.errors import NotFound, Unavailable, Unsupported
+from common.errors import Conflict, NotFound, Unavailable, Unsupported
+from common.model import VolumePlacement
 from common.model.base import EngineSpec
 from common.project_paths import stack_of_project_volume
 from common.protocol.references import PruneCandidate, ReferenceQuery
@@ -41,9 +42,14 @@ class VolumeCreateRequest(EngineSpec, frozen=True, kw_only=True):
 
 
 def routes(
-    events: EventBus, volumes: LocalVolumeStore, manager: LocalManagerClient, previews: PreviewAccess
+    events: EventBus,
+    volumes: LocalVolumeStore,
+    manager: LocalManagerClient,
+    previews: PreviewAccess,
+    find_placement: Callable[[str], VolumePlacement | None],
+    node_id: Callable[[], str],
 ) -> list[web.RouteDef]:
-    handlers = _VolumeEndpoints(events, volumes, manager, previews)
+    handlers = _VolumeEndpoints(events, volumes, manager, previews, find_placement, node_id)
     return [
         web.get("/volumes", handlers.list),
         web.post("/volumes/create", handlers.create),
@@ -56,12 +62,20 @@ def routes(
 
 class _VolumeEndpoints:
     def __init__(
-        self, events: EventBus, volumes: LocalVolumeStore, manager: LocalManagerClient, previews: PreviewAccess
+        self,
+        events: EventBus,
+        volumes: LocalVolumeStore,
+        manager: LocalManagerClient,
+        previews: PreviewAccess,
+        find_placement: Callable[[str], VolumePlacement | None],
+        node_id: Callable[[], str],
     ) -> None:
         self._events = events
         self._manager = manager
         self._volumes = volumes
         self._previews = previews
+        self._find_placement = find_placement
+        self._node_id = node_id
 
     async def list(self, request: web.Request) -> web.Response:
         filters = QueryFilters.parse(request.query.get("filters"), _LIST_FILTERS)
@@ -106,7 +120,14 @@ class _VolumeEndpoints:
         )
 
     async def remove(self, request: web.Request) -> web.Response:
-        await self._volumes.remove(request.match_info["name"], force=http.query_bool(request, "force"))
+        name = request.match_info["name"]
+        if self._has_replicas(name) and name in self._volumes.names() and not self._volumes.containers_using(name):
+            raise Conflict(
+                f"remove {name}: volume has replicas on other nodes, which would bring its data back. "
+                f"To delete it with them, run `shoal volume rm --cluster {name}` on a manager",
+                ("volume", name),
+            )
+        await self._volumes.remove(name, force=http.query_bool(request, "force"))
         return http.empty_response()
 
     async def prune(self, request: web.Request) -> web.Response:
@@ -128,7 +149,8 @@ class _VolumeEndpoints:
                 f"no volume was pruned, because no manager could confirm which volumes services use ({error.message}): "
                 "try again later, or delete volumes by name with `shoal volume rm`"
             ) from None
-        unused -= kept
+        replicated = set(filter(self._has_replicas, unused))
+        unused -= kept | replicated
         removed, space = [], 0
         for info in selected:
             if info.name in unused and not self._volumes.containers_using(info.name):
@@ -139,7 +161,16 @@ class _VolumeEndpoints:
         report = {"VolumesDeleted": removed, "SpaceReclaimed": space}
         if kept:
             report["VolumesKept"] = sorted(kept)
+        if replicated:
+            report["VolumesWithReplicas"] = sorted(replicated)
         return http.json_response(report)
+
+    def _has_replicas(self, name: str) -> bool:
+        """Return whether this node is the primary, and a replica would be promoted if it lost the volume."""
+        placement = self._find_placement(name)
+        if placement is None or placement.primary != self._node_id() or placement.pending_removal:
+            return False
+        return bool(placement.replicas or placement.states)  # assignments have states only for replicas
 
     async def _find_returning(self, unused: set[str]) -> set[str]:
         """Return the anonymous volumes that a rollback or a returning service would mount again. Raises Unavailable."""

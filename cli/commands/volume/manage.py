@@ -237,6 +237,8 @@ def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], 
 def print_kept_volumes(report: dict[str, Any]) -> None:
     for name in report.get("VolumesKept") or ():
         echo(f"Kept volume {name} for a rollback or a returning service: `shoal volume rm` deletes it", err=True)
+    for name in report.get("VolumesWithReplicas") or ():
+        echo(f"Kept volume {name}, which has replicas: `shoal volume rm --cluster` deletes it with them", err=True)
 
 
 def _raw_cluster_volume(volume: ClusterVolumeJson) -> dict[str, object]:

@@ -29,7 +29,9 @@ async def test_prune_keeps_the_data_of_a_removed_stack(tmp_path: Path) -> None:
     previews = cast(PreviewAccess, SimpleNamespace())
 
     prune = next(
-        route.handler for route in routes(events, volumes, manager, previews) if route.path == "/volumes/prune"
+        route.handler
+        for route in routes(events, volumes, manager, previews, {}.get, str)
+        if route.path == "/volumes/prune"
     )
     await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))
     assert set(volumes.names()) == {"shop_path.postgres"}

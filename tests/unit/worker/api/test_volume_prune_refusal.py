@@ -33,7 +33,9 @@ async def test_prune_deletes_nothing_if_the_manager_refuses(tmp_path: Path, erro
     previews = cast(PreviewAccess, SimpleNamespace())
 
     prune = next(
-        route.handler for route in routes(events, volumes, manager, previews) if route.path == "/volumes/prune"
+        route.handler
+        for route in routes(events, volumes, manager, previews, {}.get, str)
+        if route.path == "/volumes/prune"
     )
     with pytest.raises(Unavailable, match=r"no volume was pruned.*the node was removed"):
         await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))
