@@ -1,4 +1,4 @@
-"""Tests with real daemons that a scheduled volume waits after its node's removal, and that the printed restore ends the wait."""
+"""Tests with real daemons that volumes wait after its node's removal, and that the printed restore ends the wait."""
 
 import re
 from pathlib import Path
@@ -68,7 +68,8 @@ def test_database_waits_for_the_printed_restore(tmp_path: Path, role: str, flags
         for output in (removal, *outputs):
             assert "tasks wait until an admin runs `shoal volume restore shop_data --on" in " ".join(output.split())
             assert "reservations" not in output
-        assert "shop_data" not in run("volume", "ls", "--quiet")
+        assert "`shoal volume choose shop_uploads " in " ".join(outputs[0].split())
+        assert not {"shop_data", "shop_uploads"} & {*run("volume", "ls", "--quiet").split()}
 
         command = re.search(r"`shoal (volume restore [^`]+)`", removal)[1]
         run(*command.split(), *flags)
