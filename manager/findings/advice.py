@@ -21,7 +21,6 @@ from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.expiry import find_invalid_user_certificates
 from manager.findings.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
 from manager.findings.finding import Finding, Kind
-from manager.findings.retention import cluster_retention_notices, volume_retention_notices
 from manager.registry.replication import is_fully_replicated, lacks_space_for
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
@@ -54,8 +53,6 @@ def advice_findings(view: StoreView, *, uses_raft: bool) -> Iterator[Finding]:
     yield from check_sole_manager(view)
     yield from check_stranded_volumes(view)
     yield from check_uncopied_volumes(view)
-    yield from volume_retention_notices(select_for_cluster_status(view, view.all(VolumePlacement)))
-    yield from cluster_retention_notices(view)
     yield from find_unencrypted_networks(view)
     yield from find_missing_ipv6(view)
     yield from find_published_databases(view)

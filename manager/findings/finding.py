@@ -118,8 +118,6 @@ class Kind(Enum):
     SOLE_MANAGER = KindSpec(SubjectType.NODE, "", "volumes", category=Category.ADVICE)
     STRANDED_VOLUME = KindSpec(SubjectType.SERVICE, "", "volumes", category=Category.ADVICE)
     UNCOPIED_VOLUME = KindSpec(SubjectType.VOLUME, "", "volumes", category=Category.ADVICE)
-    VOLUME_RETENTION = KindSpec(SubjectType.VOLUME, "retention", "backups", category=Category.ADVICE)
-    CLUSTER_RETENTION = KindSpec(SubjectType.CLUSTER, "retention", "backups", category=Category.ADVICE)
     PUBLISHED_DATABASE = KindSpec(SubjectType.SERVICE, "", "ports", category=Category.ADVICE)
 
 

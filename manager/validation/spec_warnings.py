@@ -6,11 +6,9 @@ from collections.abc import Collection, Iterator
 
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
-from common.model import ContainerSpec, Node, NodeDescription, Service, ServiceSpec
+from common.model import Node, NodeDescription, Service, ServiceSpec
 from common.model.slot_pin import PATH_MISSING
-from common.notation.backups import BACKUP_LABEL, parse_backup_schedule
 from common.one_off import ONE_OFF_LABEL
-from common.retention_advice import RETENTION_RISK, can_delete_second_newest, suggest_volume_retention
 from common.specs.bind_mounts import normalize_host_path
 from common.specs.devices import NVIDIA_RUNTIME, is_nvidia_gpu
 from common.specs.docker_socket import find_socket_directory
@@ -37,7 +35,6 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from _update_order_warnings(spec)
     yield from replication_warnings(view, spec)
     yield from shared_volume_warnings(view, spec)
-    yield from _retention_warnings(spec)
     yield from traefik_label_warnings(view, spec)
     yield from _docker_socket_warnings(view, spec)
     yield from _socket_directory_warnings(spec)
@@ -45,18 +42,6 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from _runtime_warnings(view, spec)
     yield from _privileged_device_warnings(view, spec)
     yield from sidecar_warnings(view, spec)
-
-
-def _retention_warnings(spec: ServiceSpec) -> Iterator[str]:
-    container = spec.task_template.container_spec or ContainerSpec()
-    for mount in container.mounts:
-        labels = mount.volume_options.labels if mount.volume_options else {}
-        try:
-            schedule = parse_backup_schedule(labels.get(BACKUP_LABEL, ""))
-        except ValueError:  # the mount has no schedule
-            continue
-        if can_delete_second_newest(schedule):
-            yield f"the retention of volume {mount.source} {RETENTION_RISK}: {suggest_volume_retention(schedule)}"
 
 
 def describe_private_names(view: StoreView, spec: ServiceSpec, before: Service | None) -> Iterator[str]:

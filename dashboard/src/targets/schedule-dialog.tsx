@@ -75,7 +75,7 @@ export function ScheduleDialog({ report, targets, onSaved, onClose }: Props) {
           label="Retention"
           value={values.Keep}
           onInput={edit("Keep")}
-          hint="Counts for last, hourly, daily, weekly, monthly or yearly, such as last=48,daily=7. Set last to two days of backups, or a new backup can delete the one before it. Leave it empty to keep all backups."
+          hint="Counts for last, hourly, daily, weekly, monthly or yearly, such as daily=7,weekly=4. Leave it empty to keep all backups."
         />
         <TextField
           name="Passphrase"

@@ -38,7 +38,6 @@ from manager.findings.development import development_notices
 from manager.findings.disks import low_disk_notices
 from manager.findings.finder import Subject, create_finder, order_findings
 from manager.findings.finding import Category, Finding, SubjectType
-from manager.findings.retention import cluster_retention_notices, volume_retention_notices
 from manager.findings.services import describe_service_state, service_notices
 from manager.findings.store import add_store_failure, check_store
 from manager.findings.verdict import ServiceVerdict, public_hostnames
@@ -145,11 +144,9 @@ class StatusApi(Endpoints):
         shows_cluster = not stack_name and caller.current_caller().role != caller.DEPLOY
         notices = [notice for service in services for notice in service_notices(view, service)]
         notices += pending_choice_notices(view, placements)
-        notices += volume_retention_notices(placements)
         notices += development_notices(view, services, placements, self._context.hostname_checker)
         if shows_cluster:
             findings = finder.check_all()
-            notices += cluster_retention_notices(view)
         else:
             subjects: list[Subject] = [*services, *stacks, *placements]
             findings = finder.check_applications(subjects)

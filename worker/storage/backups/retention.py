@@ -13,6 +13,7 @@ from worker.storage.backups.snapshots import BackupSnapshot, find_stale_snapshot
 MAX_LOCK_RETRIES = 5
 LOCK_RETRY_DELAY = 20.0  # seconds
 PRUNER_ACTIVITY_WINDOW = timedelta(days=7)  # only nodes that made a backup within this window can be elected
+RECENT_HISTORY = timedelta(hours=48)  # before the newest snapshot; a policy without `last` retains all of it
 _PERIOD_FORMATS = {"hourly": "%Y-%m-%d %H", "daily": "%Y-%m-%d", "weekly": "%G-%V", "monthly": "%Y-%m", "yearly": "%Y"}
 
 
@@ -35,8 +36,16 @@ def select_expired_snapshots(snapshots: Sequence[BackupSnapshot], tag: str, keep
 
 
 def _select_retained(snapshots: Sequence[BackupSnapshot], keep: Mapping[str, int]) -> set[str]:
-    """Return the IDs that any rule of the policy retains, as `restic forget` does. `snapshots` are ordered oldest first."""
+    """Return the IDs that any rule of the policy retains, as `restic forget` does. `snapshots` are ordered oldest first.
+
+    Every rule but `last` retains one snapshot per period, so the first backup after a mistake would displace the last good one.
+    A policy without `last` therefore also retains the recent history.
+    """
     retained: set[str] = set()
+    if snapshots and "last" not in keep:
+        since = snapshots[-1].time - RECENT_HISTORY
+        retained.update(snapshot.id for snapshot in snapshots if snapshot.time >= since)
+
     for period, count in keep.items():
         retained.update(snapshot.id for snapshot in _select_retained_by_rule(snapshots, period, count))
     return retained

@@ -67,8 +67,7 @@ def test_each_cluster_restores_and_expires_only_its_own_snapshots() -> None:
 
 
 @pytest.mark.parametrize("days", [(10, 30, 11), (10, 30, 10, 11), (10, 11, 1), (10, 30, 10)])
-@pytest.mark.parametrize("period", ["last", "daily"])
-def test_last_backup_is_restored_and_retained_whatever_its_date(days: tuple[int, ...], period: str) -> None:
+def test_last_backup_is_restored_and_retained_whatever_its_date(days: tuple[int, ...]) -> None:
     taken: list[BackupSnapshot] = []
     for index, number in enumerate(days):
         snapshot = data("a", number)
@@ -78,7 +77,9 @@ def test_last_backup_is_restored_and_retained_whatever_its_date(days: tuple[int,
     snapshots = assign_snapshot_lineages(reversed(taken))
     *earlier, last = (item.id for item in taken)
     assert restore_candidates(snapshots, "prod") == [last]
-    assert select_expired_snapshots(snapshots, "cluster-prod", {period: 1}) == earlier
+    assert select_expired_snapshots(snapshots, "cluster-prod", {"last": 1}) == earlier
+    assert select_expired_snapshots(snapshots, "cluster-prod", {"last": 1, "daily": 1}) == earlier
+    assert last not in select_expired_snapshots(snapshots, "cluster-prod", {"daily": 1})
 
 
 @pytest.mark.parametrize(

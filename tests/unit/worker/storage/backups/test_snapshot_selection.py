@@ -19,6 +19,7 @@ from worker.storage.backups.snapshots import (
 from worker.volumes.epoch_record import VolumeIdentity
 
 START = datetime(2026, 5, 1, tzinfo=UTC)
+LAST_48_HOURS = [*range(186, 240, 6)]  # of ten days with a backup every six hours
 
 
 def snapshot(
@@ -145,13 +146,20 @@ def test_retention_ignores_manual_backups_and_other_clusters() -> None:
     ("keep", "hours"),
     [
         ({"last": 2}, [228, 234]),
-        ({"hourly": 1, "daily": 3}, [186, 210, 234]),
-        ({"weekly": 2}, [66, 234]),  # May 3 is a Sunday
-        ({"monthly": 2}, [0, 234]),
-        ({"yearly": 1}, [234]),
+        ({"last": 1, "hourly": 1, "daily": 3}, [186, 210, 234]),
+        ({"daily": 4}, [162, *LAST_48_HOURS]),
+        ({"weekly": 2}, [66, *LAST_48_HOURS]),  # May 3 is a Sunday
+        ({"monthly": 2}, [0, *LAST_48_HOURS]),
+        ({"yearly": 1}, LAST_48_HOURS),
         ({}, [*range(0, 240, 6)]),
     ],
 )
 def test_retention_keeps_the_newest_backup_of_each_period(keep: dict[str, int], hours: list[int]) -> None:
     expired = expire([snapshot(f"b{hour}", born=0) for hour in range(0, 240, 6)], **keep)
     assert [hour for hour in range(0, 240, 6) if f"b{hour}" not in expired] == hours
+
+
+def test_first_backup_after_a_mistake_does_not_expire_the_last_good_one() -> None:
+    snapshots = [snapshot(f"b{hour}", born=0) for hour in (0, 1, 100, 101)]
+    assert expire(snapshots, daily=1) == ["b0", "b1"]
+    assert expire(snapshots, daily=1, last=1) == ["b0", "b1", "b100"]
