@@ -14,6 +14,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bench.figure import BenchResult, interleaved_medians
+from common.backup_keys import parse_backup_key
 from examples.lab.host import Host
 from tests.harness.lab import lab
 
@@ -46,7 +47,9 @@ def _back_up_cluster(shared: Path) -> None:
         host.shoal("up", "--wait", "-f", str(project))
         for number in range(FILES):
             (host.root / f"var/lib/shoal/volumes/shop_data/_data/{number}").write_bytes(os.urandom(FILE_SIZE))
-        (shared / "key").write_text(host.shoal("volume", "target", "add", "offsite", str(shared / "repository")))
+        key = host.shoal("volume", "target", "add", "offsite", str(shared / "repository"))
+        (shared / "key").write_text(key)
+        (shared / "password").write_text(parse_backup_key(key).password)
         host.shoal("volume", "backup", "shop_data", "--to", "offsite", timeout=TIMEOUT)
         host.shoal("cluster", "backup-schedule", "set", "offsite", timeout=TIMEOUT)
     # A recovered cluster would add backups of its own, which the next round would restore.
@@ -76,7 +79,15 @@ def _recover(host: Host, shared: Path) -> Path:
 
 def _restore(host: Host, shared: Path) -> Path:
     target = "/var/lib/shoal/restored"
-    restic = "restic", "-r", str(shared / "repository"), "-p", str(shared / "key"), "--cache-dir", f"{target}/cache"
+    restic = (
+        "restic",
+        "-r",
+        str(shared / "repository"),
+        "-p",
+        str(shared / "password"),
+        "--cache-dir",
+        f"{target}/cache",
+    )
     for snapshot in (shared / "snapshots").read_text().split():
         host.run(*restic, "restore", "--no-lock", "--target", target, snapshot, timeout=TIMEOUT)
     host.run("sync", "--file-system", target, timeout=TIMEOUT)

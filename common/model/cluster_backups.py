@@ -32,6 +32,7 @@ class ClusterBackupStatus(Spec, frozen=True, kw_only=True):
     - `last_success_at`, `snapshot_id`: the start and the restic snapshot of the last successful backup.
     - `failures`: the number of failed attempts since then.
     - `error`: why the last attempt failed or, if `failures` is 0, what it could not do.
+    - `volumes`: the IDs of the placements that had a scheduled backup at the last success, or None if that is unknown.
     """
 
     served_requests: int = 0
@@ -39,6 +40,7 @@ class ClusterBackupStatus(Spec, frozen=True, kw_only=True):
     snapshot_id: str = ""
     failures: int = 0
     error: str = ""
+    volumes: list[str] | None = None
 
 
 class ClusterBackupPlan(Spec, frozen=True, kw_only=True):
@@ -47,9 +49,11 @@ class ClusterBackupPlan(Spec, frozen=True, kw_only=True):
     - `passphrase`: encrypts the state, and is itself encrypted by the Vault. If it is empty, the repository's key is used.
     - `since`: when the plan took effect.
     - `requests`: the number of times that a user has requested an immediate backup.
+    - `is_default`: adding the target created the plan, and no user has changed it. Removing the target removes it too.
     """
 
     schedule: BackupSchedule
     passphrase: bytes = b""
     since: datetime = EPOCH
     requests: int = 0
+    is_default: bool = False

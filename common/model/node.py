@@ -452,6 +452,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     web: WebConfig = WebConfig()
     dashboard_domain: DashboardDomain | None = None
     backup_plan: ClusterBackupPlan | None = None
+    declines_backups: bool = False  # a user has removed a backup plan, so adding a target creates none
     backup_status: ClusterBackupStatus = ClusterBackupStatus()
     volume_restores: list[VolumeRestore] = []
     compose_imports: list[ComposeImport] = []

@@ -14,6 +14,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """Holds a decrypted backup target, as nodes use it.
 
     - `repository`: a local directory or a restic repository URL. It is also the `name` of an unnamed target.
+    - `key`: the repository's password. Only a request to a manager may have the whole key (common/backup_keys.py).
     - `initialized`: the repository is known to exist, so its absence is an error and it must not be created again.
     - `shared`: managers store the target, and its secrets are never written to a node's disk.
     - `nodes`: the cluster nodes that host the repository. The first one maintains it.
@@ -41,6 +42,17 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return NODES_PREFIX + ",".join(place.host for place in self.nodes) if self.nodes else self.repository
 
 
+class SealedTarget(Target, frozen=True, kw_only=True):
+    """Holds a target as managers encrypt it. Decoding it as a Target drops the passphrase, which no worker may receive."""
+
+    cluster_passphrase: str = ""
+
+
+def is_off_site(repository: str) -> bool:
+    """Return whether the repository is known to outlive the nodes. A directory may be on a node's own disk."""
+    return not repository.startswith(("/", "local:", NODES_PREFIX))
+
+
 class BackupTargetSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Holds the displayable parts of a target: the repository without credentials, and the names of its environment variables."""
 
@@ -57,7 +69,7 @@ class BackupTargetSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class BackupTarget(Object, frozen=True, kw_only=True):
-    """Stores a backup target. `sealed` is the encrypted Target (manager/state/backups/backup_targets.py).
+    """Stores a backup target. `sealed` is the encrypted SealedTarget (manager/state/backups/backup_targets.py).
 
     `holders` maps each HostedRepository digest that a node reports to all nodes that have reported it. It shows that the backups of
     a failed node were copied, even after the other nodes have received more.
@@ -66,3 +78,4 @@ class BackupTarget(Object, frozen=True, kw_only=True):
     spec: BackupTargetSpec
     sealed: bytes = b""
     holders: dict[str, list[str]] = {}
+    has_passphrase: bool = False  # whether `sealed` has a `cluster_passphrase`

@@ -67,6 +67,7 @@ class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
 
     `target_name` is the requested or scheduled target, which may be one that only a node stores. `holders` and
     `lineage` describe the volume. `supports_use_reserve` is true if all managers pass that option to an in-place restore.
+    `user_key` is the target's whole key, which must not reach a worker.
     """
 
     node: NodeLocation | None = msgspec.field(name="place", default=None)
@@ -75,6 +76,7 @@ class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
     holders: Sequence[VolumeHolder] = ()
     lineage: str = ""
     supports_use_reserve: bool = False
+    user_key: str = ""
 
 
 class ScheduledVolume(msgspec.Struct, frozen=True, kw_only=True):

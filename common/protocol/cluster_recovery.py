@@ -21,10 +21,14 @@ INVENTORY_PATH = "/shoal/v1/restore/inventory"  # the manager's endpoint for its
 
 
 class SetBackupScheduleRequest(Spec, frozen=True, kw_only=True):
-    """Sets the cluster's backup schedule. A `passphrase` of None keeps the current one, and an empty one removes it."""
+    """Sets the cluster's backup schedule. A `passphrase` of None keeps the current one, and an empty one removes it.
+
+    Without a passphrase, the target's key is used. `new_key` replaces the part of that key that encrypts the cluster's state.
+    """
 
     schedule: BackupSchedule
     passphrase: bytes | None = None
+    new_key: bool = False
 
 
 class UpdateBackupScheduleRequest(Spec, frozen=True, kw_only=True):
@@ -41,12 +45,17 @@ class UpdateBackupScheduleRequest(Spec, frozen=True, kw_only=True):
 
 
 class BackupScheduleResponse(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """Describes the cluster's backup schedule. A requested backup is pending while `requests` exceeds the status's count."""
+    """Describes the cluster's backup schedule. A requested backup is pending while `requests` exceeds the status's count.
+
+    `has_passphrase` means that a recovery needs a passphrase in addition to the target's key.
+    `key` is set if the request replaced that key.
+    """
 
     schedule: BackupSchedule
     has_passphrase: bool
     requests: int
     status: ClusterBackupStatus
+    key: str = ""
 
 
 class SaveBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -102,7 +111,7 @@ class BackupInventory(msgspec.Struct, frozen=True, kw_only=True):
 class RecoverRequest(EngineSpec, frozen=True, kw_only=True):
     """Requests the recovery of a cluster from `repository`.
 
-    `env` holds NAME=VALUE entries for restic. `passphrases` are tried in order, and default to the repository's `key`. `cluster` is an ID
+    `env` holds NAME=VALUE entries for restic. `passphrases` are tried in order, and default to the target's `key`. `cluster` is an ID
     prefix, and `at` limits all snapshots to those taken up to that time. The addresses are those of `swarm init`.
     """
 

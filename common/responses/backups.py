@@ -19,6 +19,7 @@ class BackupTargetCreatedJson(TypedDict):
 
     Key: str
     Warning: str
+    Note: NotRequired[str]
 
 
 class BackupTargetKeyJson(TypedDict):

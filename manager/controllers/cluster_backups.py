@@ -13,14 +13,14 @@ import structlog
 from msgspec.structs import replace
 
 from common.aio.duties import watch_progress
-from common.model import Cluster, ClusterBackupPlan, ClusterBackupStatus
+from common.model import Cluster, ClusterBackupPlan, ClusterBackupStatus, VolumePlacement
 from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT
 from common.model.duty import Duty
 from common.protocol.cluster_recovery import SaveBackupRequest, SaveBackupResponse
 from manager.controllers.runner import Controller
 from manager.recovery.backup.inventory import needed_blob_sizes
 from manager.recovery.backup.restoring import CapturedBackup
-from manager.recovery.backup.schedule import next_cluster_backup_time
+from manager.recovery.backup.schedule import has_scheduled_backup, lacks_backed_up_volume, next_cluster_backup_time
 from manager.state.backups.backup_targets import find_backup_target, unseal_backup_target
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, Store
@@ -36,7 +36,7 @@ log = structlog.get_logger()
 class ClusterBackupController(Controller):
     """Executes the cluster's backup plan. The key is the cluster's ID."""
 
-    name, kinds, retry_delays = "cluster backups", (Cluster,), (60.0, 1800.0)
+    name, kinds, retry_delays = "cluster backups", (Cluster, VolumePlacement), (60.0, 1800.0)
     duty = Duty.CLUSTER_BACKUP
 
     def __init__(self, store: Store, vault: Vault, capture: CaptureBackup, save: SaveBackup) -> None:
@@ -47,6 +47,8 @@ class ClusterBackupController(Controller):
         self._served_requests = 0  # by the current or last attempt
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
+        if _is_backed_up_volume(change.after) and not _is_backed_up_volume(change.before):
+            return [cluster.id for cluster in self._store.view().all(Cluster)]
         return (change.object.id,) if _plan(change.before) != _plan(change.after) else ()
 
     async def sync(self, key: str) -> float | None:
@@ -55,14 +57,17 @@ class ClusterBackupController(Controller):
         if cluster is None or (plan := cluster.backup_plan) is None:
             return None
         remaining = (next_cluster_backup_time(plan, cluster.backup_status, started_at) - started_at).total_seconds()
-        if remaining > 0:
+        if remaining > 0 and not lacks_backed_up_volume(cluster.backup_status, view.all(VolumePlacement)):
             return min(remaining, MAX_SLEEP)
         self._served_requests = plan.requests
+        volumes = [placement.id for placement in view.all(VolumePlacement) if has_scheduled_backup(placement)]
         request = await self._build_request(cluster, plan)
         with watch_progress(lambda: True):  # only the daemon sees restic's progress, so it supervises this step
             saved = await self._save(request)
         log.info("cluster backup completed", target=plan.schedule.to, snapshot=saved.snapshot_id)
-        status = ClusterBackupStatus(last_success_at=started_at, snapshot_id=saved.snapshot_id, error=saved.warning)
+        status = ClusterBackupStatus(
+            last_success_at=started_at, snapshot_id=saved.snapshot_id, error=saved.warning, volumes=volumes
+        )
         await self._record_status(key, lambda _: status)
         return 0.0
 
@@ -92,3 +97,7 @@ class ClusterBackupController(Controller):
 
 def _plan(cluster: object) -> ClusterBackupPlan | None:
     return cluster.backup_plan if isinstance(cluster, Cluster) else None
+
+
+def _is_backed_up_volume(placement: object) -> bool:
+    return isinstance(placement, VolumePlacement) and has_scheduled_backup(placement)

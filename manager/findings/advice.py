@@ -18,6 +18,7 @@ from common.specs.subnet_warnings import describe_address_shortage, describe_sho
 from common.upgrade_lease import HEARTBEAT_LABEL, find_active_lease
 from common.web.service_routes import explicit_web_routes, is_private_hostname
 from manager.dispatcher.proxy_config import services_with_routes
+from manager.findings.cluster_backups import cluster_backup_notices
 from manager.findings.expiry import find_invalid_user_certificates
 from manager.findings.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
 from manager.findings.finding import Finding, Kind
@@ -53,6 +54,7 @@ def advice_findings(view: StoreView, *, uses_raft: bool) -> Iterator[Finding]:
     yield from check_sole_manager(view)
     yield from check_stranded_volumes(view)
     yield from check_uncopied_volumes(view)
+    yield from cluster_backup_notices(view)
     yield from find_unencrypted_networks(view)
     yield from find_missing_ipv6(view)
     yield from find_published_databases(view)

@@ -9,13 +9,15 @@ from tests.harness.s3 import s3_server
 from tests.harness.servers import Servers, bare_servers
 from tests.harness.wait import until
 from tests.projects.gallery import RECOVERY_TIMEOUT, Checkout, Gallery, serve_images
-from tests.projects.tutorial import DOMAIN, certificate_authority, wait_until_protected
+from tests.projects.tutorial import DOMAIN, certificate_authority, wait_for_cluster_backup, wait_until_protected
 
 pytestmark = pytest.mark.slow
 GUIDE = "docs/guides/recovery.md"
+SECRET = "correct-horse"
+READ_VARIABLES = "shoal exec gallery_web sh -c 'echo $DJANGO_SECRET_KEY'; shoal env ls -p gallery -q"
 
 
-def test_gallery_serves_its_photo_again_after_the_loss_of_all_servers() -> None:
+def test_photo_secrets_and_variables_return_after_the_loss_of_all_servers() -> None:
     with bare_servers(5) as servers, certificate_authority(servers) as ca:
         serve_images(servers)
         *lost, replacement, storage = servers.hosts
@@ -32,13 +34,13 @@ def test_gallery_serves_its_photo_again_after_the_loss_of_all_servers() -> None:
             tutorial.write_file("roots.pem", ca.roots)
             tutorial.run(f"shoal web update --acme {ca.directory} --acme-roots roots.pem")
             gallery = deploy_with_photo(tutorial, servers)
-            back_up_cluster(Reader(servers.lab, GUIDE, str(project), servers.laptop.command, addresses))
+            variables = tutorial.run(READ_VARIABLES)
 
             for host in lost:
                 host.kill()
             safe = servers.laptop.directory / "safe"
             safe.mkdir()
-            for name in ("offsite.key", "s3.env", "passphrase"):
+            for name in ("offsite.key", "s3.env"):
                 shutil.copy(project / name, safe)
             shutil.rmtree(project)
 
@@ -55,13 +57,22 @@ def test_gallery_serves_its_photo_again_after_the_loss_of_all_servers() -> None:
             assert "01-photos.sql" in guide.run("shoal exec gallery_db ls /docker-entrypoint-initdb.d")
             assert "lost its data" not in guide.run("shoal status || true")
 
+            guide.run("shoal env apply -p gallery")  # it would replace any value that differs from the stored one
+            assert guide.run(READ_VARIABLES) == variables
+            guide.run("shoal service update --quiet --secret-add token gallery_db")
+            assert guide.run("shoal exec gallery_db cat /run/secrets/token") == SECRET
+
 
 def deploy_with_photo(tutorial: Reader, servers: Servers) -> Gallery:
     gallery = Gallery(servers)
     tutorial.run_through("shoal up")
     gallery.upload("before the loss")
+    tutorial.run_through("shoal volume target add")
+    first_backup = wait_for_cluster_backup(tutorial)
+    tutorial.run("shoal secret create token -", stdin=SECRET)
     tutorial.run_through("shoal plan")  # the first backups start now, so they have the photo
     wait_until_protected(tutorial)
+    wait_for_cluster_backup(tutorial, after=first_backup)
 
     gallery.use_https(DOMAIN, servers.hosts[0])
     until(lambda: has_certificate(gallery), "the domain has its certificate", timeout=RECOVERY_TIMEOUT, every=2)
@@ -71,8 +82,3 @@ def deploy_with_photo(tutorial: Reader, servers: Servers) -> Gallery:
 def has_certificate(gallery: Gallery) -> bool:
     gallery.wait_for_page()
     return "Pebble" in gallery.certificates()
-
-
-def back_up_cluster(guide: Reader) -> None:
-    guide.run_block("openssl rand")
-    assert "Backed up the cluster" in guide.run_block("backup-schedule set")

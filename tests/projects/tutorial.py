@@ -32,3 +32,13 @@ def wait_until_protected(reader: Reader) -> None:
         return len(volumes) == 3 and len(backed_up) == 2 and "incomplete" not in status
 
     until(is_protected, "the volumes have their copies and backups", timeout=RECOVERY_TIMEOUT, every=10)
+
+
+def wait_for_cluster_backup(reader: Reader, after: str = "") -> str:
+    """Return the snapshot ID of the last scheduled cluster backup, once it differs from `after`."""
+
+    def find_snapshot() -> str:
+        snapshot = reader.run("shoal cluster backup-schedule show --format '{{.Snapshot}}'").strip()
+        return "" if snapshot == after else snapshot
+
+    return until(find_snapshot, "the cluster is backed up", timeout=RECOVERY_TIMEOUT, every=5)

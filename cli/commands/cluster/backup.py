@@ -16,6 +16,7 @@ from cli.membership_target import follow_restored_cluster, select_own_node
 from cli.session import CliSession
 from cli.show.files import open_input, read_input_bytes
 from cli.stack.confirm.announce import announce_remote_target
+from common.backup_keys import parse_backup_key
 from common.errors import ShoalError
 from common.fs.durable import write_file_atomically
 from common.fs.textfiles import decode_text
@@ -144,7 +145,8 @@ def read_passphrases(file: str, *, confirm: bool = False) -> list[bytes]:
     """Return the passphrases to try, from `file` or a prompt. Raises CliError if there is none.
 
     The first is the passphrase as a user would type it. If decoding changes the line, such as by removing a byte-order mark, the raw
-    line is also returned, because earlier releases encrypted with it.
+    line is also returned, because earlier releases encrypted with it. If the line is a backup target's key, so are its parts, one of
+    which encrypts the scheduled backups.
     """
     if file:
         candidates = _passphrase_candidates(read_input_bytes(file, "the passphrase"))
@@ -154,6 +156,10 @@ def read_passphrases(file: str, *, confirm: bool = False) -> list[bytes]:
         candidates = [os.fsencode(_prompt_passphrase(confirm))]
     if not candidates[0]:
         raise CliError("the passphrase is empty")
+
+    key = parse_backup_key(candidates[0].decode(errors="replace"))
+    if key.passphrase:
+        candidates += [key.passphrase.encode(), key.password.encode()]
     return candidates
 
 

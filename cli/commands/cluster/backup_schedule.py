@@ -24,16 +24,12 @@ from common.notation.units import duration_text
 from common.protocol.cluster_recovery import BACKUP_SCHEDULE_PATH, BackupScheduleResponse, SetBackupScheduleRequest
 
 POLL_INTERVAL = 0.5  # seconds
-_SHARED_KEY_WARNING = (
-    "WARNING: the repository's key also decrypts the cluster's secrets, and every node that backs up a volume to this "
-    "target has that key. Pass --passphrase-file to keep the secrets from those nodes."
-)
 _detach_option = click.option("-d", "--detach", is_flag=True, help="Do not wait for the backup")
 _COLUMNS: Columns = {
     "Target": ("TARGET", lambda r: escape_control_chars(r.schedule.to)),
     "Every": ("EVERY", lambda r: duration_text(r.schedule.every)),
     "Keep": ("KEEP", lambda r: format_retention(r.schedule.keep) or "all"),
-    "Encryption": ("ENCRYPTED WITH", lambda r: "passphrase" if r.has_passphrase else "repository key"),
+    "Encryption": ("ENCRYPTED WITH", lambda r: "passphrase" if r.has_passphrase else "target key"),
     "LastBackup": (
         "LAST BACKUP",
         lambda r: format_timestamp_age(r.status.last_success_at.isoformat()) if r.status.snapshot_id else "never",
@@ -48,7 +44,8 @@ _COLUMNS: Columns = {
     usage="TARGET",
     examples=[
         "shoal cluster backup-schedule set offsite",
-        "shoal cluster backup-schedule set offsite --every 1h --keep last=48,daily=7 --passphrase-file passphrase",
+        "shoal cluster backup-schedule set offsite --every 1h --keep daily=7,weekly=4",
+        "shoal cluster backup-schedule set offsite --new-key",
     ],
 )
 @click.option(
@@ -64,13 +61,22 @@ _COLUMNS: Columns = {
     "--passphrase-file",
     default="",
     metavar="FILE",
-    help="Encrypt the state with the first line of a file (default: the current passphrase, or else the repository key)",
+    help="Encrypt the state with the first line of a file (default: the current passphrase, or else the target's key)",
+)
+@click.option(
+    "--new-key", is_flag=True, help="Print a new key for the target, and encrypt the state with it from now on"
 )
 @_detach_option
 @name_argument("TARGET", "target")
 @click.pass_obj
 def set_schedule(
-    session: CliSession, target: str, every: str, keep: tuple[str, ...], passphrase_file: str, detach: bool
+    session: CliSession,
+    target: str,
+    every: str,
+    keep: tuple[str, ...],
+    passphrase_file: str,
+    new_key: bool,
+    detach: bool,
 ) -> None:
     """Replaces the current schedule and takes the first backup immediately.
 
@@ -79,12 +85,25 @@ def set_schedule(
     with as_usage_error():
         schedule = parse_schedule_options(target, every, keep)
     passphrase = read_passphrases(passphrase_file)[0] if passphrase_file else None
-    request = msgspec.to_builtins(SetBackupScheduleRequest(schedule=schedule, passphrase=passphrase))
+    request = msgspec.to_builtins(SetBackupScheduleRequest(schedule=schedule, passphrase=passphrase, new_key=new_key))
     response = msgspec.convert(session.client.post(BACKUP_SCHEDULE_PATH, request), BackupScheduleResponse)
-    if not response.has_passphrase:
-        echo(_SHARED_KEY_WARNING, err=True)
+    if new_key:
+        _print_new_key(response)
     if not detach:
-        _wait_for_backup(session, response)
+        echo(_wait_for_backup(session, response), err=new_key)  # the key may be redirected to a file
+
+
+def _print_new_key(response: BackupScheduleResponse) -> None:
+    if not response.key:
+        raise CliError(
+            "the schedule is set, but this manager cannot create a key: upgrade it, and run this command again"
+        )
+    echo(
+        "Store this key outside the cluster. Only it recovers the cluster from new backups. Older cluster backups"
+        " still need the key or passphrase that they were made with.",
+        err=True,
+    )
+    print(response.key, flush=True)
 
 
 @click.command(cls=ShoalCommand)
@@ -103,7 +122,7 @@ def show(session: CliSession, form: str) -> None:
 def run(session: CliSession, detach: bool) -> None:
     response = msgspec.convert(session.client.post(f"{BACKUP_SCHEDULE_PATH}/run"), BackupScheduleResponse)
     if not detach:
-        _wait_for_backup(session, response)
+        print(_wait_for_backup(session, response))
 
 
 @click.command(cls=ShoalCommand)
@@ -117,8 +136,8 @@ def _fetch_schedule(session: CliSession) -> BackupScheduleResponse:
     return msgspec.convert(session.client.get(BACKUP_SCHEDULE_PATH), BackupScheduleResponse)
 
 
-def _wait_for_backup(session: CliSession, requested: BackupScheduleResponse) -> None:
-    """Wait for the requested backup and print its outcome. Raises CliError if it failed."""
+def _wait_for_backup(session: CliSession, requested: BackupScheduleResponse) -> str:
+    """Wait for the requested backup and describe its outcome. Raises CliError if it failed."""
     status = requested.status
     while status.served_requests < requested.requests:
         time.sleep(POLL_INTERVAL)
@@ -128,7 +147,7 @@ def _wait_for_backup(session: CliSession, requested: BackupScheduleResponse) -> 
         raise CliError(f"the cluster backup failed and will be retried: {error}")
     if error:
         echo(f"WARNING: {error}", err=True)
-    print(f"Backed up the cluster to {requested.schedule.to} as snapshot {status.snapshot_id[:8]}.")
+    return f"Backed up the cluster to {requested.schedule.to} as snapshot {status.snapshot_id[:8]}."
 
 
 def _raw_schedule(report: BackupScheduleResponse) -> dict[str, object]:

@@ -46,7 +46,7 @@ Services start with their real secrets, and can reach whatever this machine can 
     ],
 )
 @click.option("--from", "repository", required=True, metavar="REPOSITORY", help="Directory or restic repository")
-@click.option("--key-file", required=True, metavar="FILE", help="Read the repository key from a file, or - for STDIN")
+@click.option("--key-file", required=True, metavar="FILE", help="Read the target's key from a file, or - for STDIN")
 @click.option(
     "--passphrase-file", default="", metavar="FILE", help="Read the backup schedule's passphrase, if any, from a file"
 )

@@ -64,7 +64,10 @@ def add(
     key_file: str,
     no_verify: bool,
 ) -> None:
-    """The target is stored for all nodes, provided that it works. A missing repository is created, and its key is printed."""
+    """The target is stored for all nodes, provided that it works. A missing repository is created, and its key is printed.
+
+    A cluster's first off-site target also schedules daily backups of its secrets, stored variables and services.
+    """
     with as_usage_error():
         variables = collect_credentials(env_file, env)
     _warn_about_overridden_variables(variables, repository)
@@ -81,11 +84,10 @@ def add(
 
     if response["Warning"]:
         echo(f"WARNING: this node cannot use the target yet: {response['Warning']}", err=True)
+    if note := response.get("Note"):
+        echo(escape_control_chars(note), err=True)
     if response["Key"]:
-        echo(
-            "Store this repository key outside the cluster. The backups cannot be read without it.",
-            err=True,
-        )
+        echo("Store this key outside the cluster. The backups cannot be read without it.", err=True)
         print(response["Key"])
 
 
@@ -151,8 +153,15 @@ def update(
         raise click.UsageError("nothing to update: pass --env, --env-file, --env-rm, --repository or --key-file")
     _warn_about_overridden_variables(variables, repository)
     request = {"Name": name, "Repository": repository, "Env": variables, "RemoveEnv": env_rm, "NoVerify": no_verify}
-    session.client.post(f"{VOLUMES_PATH}/targets/update", {**request, **read_backup_key_file(key_file)})
+    given = read_backup_key_file(key_file)
+    session.client.post(f"{VOLUMES_PATH}/targets/update", {**request, **given})
     print(escape_control_chars(name))
+    if given and _fetch_key(session, name) != given["Key"].strip():
+        echo(
+            "The file has only the repository's password. To recover the cluster too, store the output of "
+            f"`shoal volume target key {escape_control_chars(name)}`.",
+            err=True,
+        )
 
 
 def _warn_about_overridden_variables(variables: list[str], repository: str) -> None:

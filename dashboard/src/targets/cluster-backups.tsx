@@ -30,7 +30,7 @@ function ScheduleDetails({ report }: { report: ScheduleReport }) {
           ["Target", To],
           ["Interval", Every],
           ["Retention", Keep || "all backups"],
-          ["Encrypted with", report.HasPassphrase ? "passphrase" : "repository key"],
+          ["Encrypted with", report.HasPassphrase ? "passphrase" : "target key"],
           ["Last backup", lastSuccess ? <RelativeTime at={lastSuccess} /> : "never"],
           ["Status", <BackupStatus report={report} />],
         ]}

@@ -16,8 +16,7 @@ import {
 
 const CURRENT_PASSPHRASE_HINT = "Leave it empty to keep the current passphrase. Store a new one outside the cluster.";
 const NO_PASSPHRASE_HINT =
-  "Without one, the repository's key also decrypts the cluster's secrets, and every node that backs up a volume to " +
-  "this target has that key. Store the passphrase outside the cluster.";
+  "Leave it empty to use the target's key. A recovery needs a passphrase in addition, so store it outside the cluster.";
 
 interface Props {
   report: ScheduleReport | null;

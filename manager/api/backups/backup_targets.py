@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.errors import Conflict, NotFound
 from common.masking import mask_credentials
-from common.model import BackupTarget, Cluster, Node, Target, VolumePlacement
+from common.model import BackupTarget, Cluster, ClusterBackupStatus, Node, Target, VolumePlacement
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
     BACKUP_SITE_PATH,
@@ -26,6 +26,7 @@ from common.protocol.backup_api import (
 )
 from manager.api.base import Endpoints
 from manager.api.services.locate import node_location_fields
+from manager.findings.cluster_backups import cluster_backup_notices
 from manager.recovery.backup.schedule import describe_cluster_backup_problem
 from manager.state.backups.backup_holders import list_backup_holders
 from manager.state.backups.backup_repositories import check_repository_change
@@ -33,10 +34,12 @@ from manager.state.backups.backup_targets import (
     find_backup_target,
     resolve_backup_target_nodes,
     seal_backup_target,
+    unseal_backup_key,
     unseal_backup_target,
     volumes_using_backup_target,
     with_node_names,
 )
+from manager.state.backups.cluster_backup_plan import build_default_plan, read_own_passphrase, with_passphrase
 from manager.state.backups.rehearsal import is_rehearsal
 from manager.state.lookup import node_name, require_object
 from manager.state.volumes.volume_lineage import choose_volume_data
@@ -64,33 +67,46 @@ class BackupTargetsApi(Endpoints):
         return http.json_response([with_node_names(view, target.spec) for target in view.all(BackupTarget)])
 
     async def create(self, request: web.Request) -> web.Response:
+        """Add a target, which may also schedule the cluster's backups. Respond with a note about them, or with ""."""
         target = resolve_backup_target_nodes(self._context.view, await http.read_json(request, Target))
         stored = seal_backup_target(self._context.vault, target)
 
-        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], bool]:
             if find_backup_target(view, target.name):
                 raise Conflict(
                     f"backup target {target.name} already exists: change it with `shoal volume target update`"
                 )
             if view.count(BackupTarget) >= MAX_BACKUP_TARGETS:
                 raise Conflict(f"the limit of {MAX_BACKUP_TARGETS} backup targets has been reached: remove one first")
-            return [PutObject(stored)], None
+            cluster = next(iter(view.all(Cluster)), None)
+            if cluster and (plan := build_default_plan(view, self._context.vault, cluster, stored)):
+                return [PutObject(stored), PutObject(replace(cluster, backup_plan=plan))], True
+            return [PutObject(stored)], False
 
-        return await self._commit_and_respond(build, 201)
+        note = ""
+        if await self._context.transact(build):
+            note = f"The cluster's secrets, stored variables and services will be backed up to {target.name} every day."
+        elif notice := next(cluster_backup_notices(self._context.view), None):
+            note = f"NOTE: {notice.text}: {notice.remedy}"
+        return http.json_response(note, 201)
 
     async def update(self, request: web.Request) -> web.Response:
         """Replace a target, and request a cluster backup, because a recovery takes the targets' credentials from there."""
         target = await http.read_json(request, Target)
+        vault = self._context.vault
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = _require_target(view, target.name)
             is_unchanged = target.repository == current.spec.repository  # it may list removed nodes
             resolved = target if is_unchanged else resolve_backup_target_nodes(view, target)
-            updated = seal_backup_target(self._context.vault, resolved, current.id)
+            updated = seal_backup_target(vault, resolved, current.id, unseal_backup_key(vault, current).passphrase)
             check_repository_change(view, current, updated.spec)
-            changes = [PutObject(replace(current, spec=updated.spec, sealed=updated.sealed))]
+            updated = replace(current, spec=updated.spec, sealed=updated.sealed, has_passphrase=updated.has_passphrase)
+            changes = [PutObject(updated)]
             cluster = next(iter(view.all(Cluster)), None)
             if cluster and (plan := cluster.backup_plan):
+                if plan.schedule.to == target.name:
+                    plan = with_passphrase(vault, plan, read_own_passphrase(view, vault, plan), updated)
                 changes.append(PutObject(replace(cluster, backup_plan=replace(plan, requests=plan.requests + 1))))
             return changes, None
 
@@ -111,11 +127,7 @@ class BackupTargetsApi(Endpoints):
                 raise Conflict(
                     f"backup target {name} is in use by volumes ({', '.join(volumes[:5])}): change their backup schedules first"
                 )
-            if any(cluster.backup_plan and cluster.backup_plan.schedule.to == name for cluster in view.all(Cluster)):
-                raise Conflict(
-                    f"backup target {name} is in use by the cluster's backups: run `shoal cluster backup-schedule rm` first"
-                )
-            return [DeleteObject(target)], None
+            return [DeleteObject(target), *_remove_default_plan(view, name)], None
 
         return await self._commit_and_respond(build)
 
@@ -138,6 +150,7 @@ class BackupTargetsApi(Endpoints):
                 target_name=target_name,
                 holders=self._locate_holders(view, placement, target_name) if placement else [],
                 lineage=placement.lineage if placement else "",
+                user_key=unseal_backup_key(self._context.vault, target).format() if target else "",
                 supports_use_reserve=True,  # nodes of 0.8.0 require it
             )
         )
@@ -171,6 +184,18 @@ def _require_target(view: StoreView, name: str) -> BackupTarget:
             f"backup target {name!r} not found: list targets with `shoal volume target ls`", ("target", name)
         )
     return target
+
+
+def _remove_default_plan(view: StoreView, target: str) -> Sequence[Change]:
+    """Remove the cluster's backup plan if it came with the target. Raises Conflict if a user has scheduled backups to it."""
+    cluster = next(iter(view.all(Cluster)), None)
+    if cluster is None or cluster.backup_plan is None or cluster.backup_plan.schedule.to != target:
+        return []
+    if not cluster.backup_plan.is_default:
+        raise Conflict(
+            f"backup target {target} is in use by the cluster's backups: run `shoal cluster backup-schedule rm` first"
+        )
+    return [PutObject(replace(cluster, backup_plan=None, backup_status=ClusterBackupStatus()))]
 
 
 def find_expected_backups(view: StoreView, reference: str) -> ExpectedBackups:

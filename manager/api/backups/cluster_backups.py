@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.errors import Conflict, InvalidArgument, NotFound, errors_of_field
-from common.model import BackupSchedule, Cluster, ClusterBackupPlan, ClusterBackupStatus
-from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT, REHEARSAL_IS_READ_ONLY
+from common.model import BackupSchedule, BackupTarget, Cluster, ClusterBackupPlan, ClusterBackupStatus
+from common.model.cluster_backups import REHEARSAL_IS_READ_ONLY
 from common.model.target import NODES_PREFIX
 from common.notation.backups import format_backup_label
 from common.protocol.cluster_recovery import (
@@ -21,7 +21,8 @@ from common.protocol.cluster_recovery import (
 )
 from manager.api.backups.schedule_update import apply_schedule_update
 from manager.api.base import Endpoints
-from manager.state.backups.backup_targets import find_backup_target
+from manager.state.backups.backup_targets import find_backup_target, unseal_backup_key, with_new_passphrase
+from manager.state.backups.cluster_backup_plan import check_plan_change, read_own_passphrase, with_passphrase
 from manager.store.base import Change, PutObject, StoreView
 
 MAX_PASSPHRASE_SIZE = 4096  # bytes
@@ -38,13 +39,16 @@ class ClusterBackupScheduleApi(Endpoints):
         ]
 
     async def inspect(self, _: web.Request) -> web.Response:
-        return _schedule_response(_require_cluster(self._context.view))
+        return self._respond(_require_cluster(self._context.view))
 
     async def set_schedule(self, request: web.Request) -> web.Response:
         """Create or replace the schedule, and request a backup."""
         body = await http.read_json(request, SetBackupScheduleRequest)
         _check_schedule(body.schedule)
-        return await self._save_schedule(lambda _: body.schedule, body.passphrase)
+        if body.new_key and body.passphrase:
+            raise InvalidArgument("a new key and a passphrase are mutually exclusive: omit one of them")
+        passphrase = b"" if body.new_key else body.passphrase
+        return await self._save_schedule(lambda _: body.schedule, passphrase, new_key=body.new_key)
 
     async def update_schedule(self, request: web.Request) -> web.Response:
         """Change only the given settings, and request a backup."""
@@ -54,32 +58,51 @@ class ClusterBackupScheduleApi(Endpoints):
         )
 
     async def _save_schedule(
-        self, build_schedule: Callable[[BackupSchedule | None], BackupSchedule], new_passphrase: bytes | None
+        self,
+        build_schedule: Callable[[BackupSchedule | None], BackupSchedule],
+        new_passphrase: bytes | None,
+        *,
+        new_key: bool = False,
     ) -> web.Response:
         if len(new_passphrase or b"") > MAX_PASSPHRASE_SIZE:
             raise InvalidArgument(f"the passphrase is longer than {MAX_PASSPHRASE_SIZE} bytes", field="Passphrase")
-        sealed = new_passphrase and self._context.vault.seal(CLUSTER_BACKUP_PASSPHRASE_CONTEXT, new_passphrase)
+        vault = self._context.vault
 
-        def edit(view: StoreView, cluster: Cluster) -> Cluster:
+        def build(view: StoreView) -> tuple[Sequence[Change], tuple[Cluster, str]]:
+            cluster = _require_cluster(view)
             if cluster.is_rehearsal:
                 raise Conflict(REHEARSAL_IS_READ_ONLY)
-            schedule = build_schedule(cluster.backup_plan.schedule if cluster.backup_plan else None)
+            old = cluster.backup_plan
+            schedule = build_schedule(old.schedule if old else None)
             with errors_of_field("To"):
-                _check_target(view, cluster, schedule)
-            old = cluster.backup_plan or ClusterBackupPlan(schedule=schedule)
-            passphrase = old.passphrase if sealed is None else sealed
-            return _with_backup_request(cluster, replace(old, schedule=schedule, passphrase=passphrase, since=view.now))
+                target = _find_target(view, cluster, schedule)
 
-        return _schedule_response(await self._update_cluster(edit))
+            changes: list[Change] = []
+            key = ""
+            if new_key:
+                if target is None:
+                    raise InvalidArgument("a node outside a cluster sends its keys to no worker: omit --new-key")
+                target = with_new_passphrase(vault, target)
+                changes.append(PutObject(target))
+                key = unseal_backup_key(vault, target).format()
+
+            own_passphrase = read_own_passphrase(view, vault, old) if new_passphrase is None else new_passphrase
+            plan = ClusterBackupPlan(schedule=schedule, since=view.now, requests=old.requests if old else 0)
+            plan = with_passphrase(vault, plan, own_passphrase, target)
+            check_plan_change(view, old, plan)
+            updated = _with_backup_request(cluster, plan)
+            return [*changes, PutObject(updated)], (updated, key)
+
+        return self._respond(*await self._context.transact(build))
 
     async def request_backup(self, _: web.Request) -> web.Response:
         cluster = await self._update_cluster(lambda _, cluster: _with_backup_request(cluster, _require_plan(cluster)))
-        return _schedule_response(cluster)
+        return self._respond(cluster)
 
     async def remove(self, _: web.Request) -> web.Response:
         def edit(_: StoreView, cluster: Cluster) -> Cluster:
             _require_plan(cluster)
-            return replace(cluster, backup_plan=None, backup_status=ClusterBackupStatus())
+            return replace(cluster, backup_plan=None, declines_backups=True, backup_status=ClusterBackupStatus())
 
         await self._update_cluster(edit)
         return http.empty_response()
@@ -91,6 +114,18 @@ class ClusterBackupScheduleApi(Endpoints):
 
         return await self._context.transact(build)
 
+    def _respond(self, cluster: Cluster, key: str = "") -> web.Response:
+        plan = _require_plan(cluster)
+        return http.json_response(
+            BackupScheduleResponse(
+                schedule=plan.schedule,
+                has_passphrase=bool(read_own_passphrase(self._context.view, self._context.vault, plan)),
+                requests=plan.requests,
+                status=cluster.backup_status,
+                key=key,
+            )
+        )
+
 
 def _check_schedule(schedule: BackupSchedule) -> None:
     try:
@@ -99,7 +134,8 @@ def _check_schedule(schedule: BackupSchedule) -> None:
         raise InvalidArgument(str(error)) from None
 
 
-def _check_target(view: StoreView, cluster: Cluster, schedule: BackupSchedule) -> None:
+def _find_target(view: StoreView, cluster: Cluster, schedule: BackupSchedule) -> BackupTarget | None:
+    """Return the schedule's target, or None on a standalone node. Raises NotFound or InvalidArgument."""
     target = find_backup_target(view, schedule.to)
     if target is None and not cluster.implicit:  # the daemon of a standalone node stores its targets itself
         raise NotFound(
@@ -109,6 +145,7 @@ def _check_target(view: StoreView, cluster: Cluster, schedule: BackupSchedule) -
         raise InvalidArgument(
             f"backup target {schedule.to} is stored on the cluster's nodes and would be lost with them: choose a target outside the cluster"
         )
+    return target
 
 
 def _with_backup_request(cluster: Cluster, plan: ClusterBackupPlan) -> Cluster:
@@ -126,15 +163,3 @@ def _require_plan(cluster: Cluster) -> ClusterBackupPlan:
     if cluster.backup_plan is None:
         raise NotFound("the cluster has no backup schedule: create one with `shoal cluster backup-schedule set TARGET`")
     return cluster.backup_plan
-
-
-def _schedule_response(cluster: Cluster) -> web.Response:
-    plan = _require_plan(cluster)
-    return http.json_response(
-        BackupScheduleResponse(
-            schedule=plan.schedule,
-            has_passphrase=bool(plan.passphrase),
-            requests=plan.requests,
-            status=cluster.backup_status,
-        )
-    )

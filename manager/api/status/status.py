@@ -33,6 +33,7 @@ from manager.api.base import Endpoints
 from manager.api.services.services import MAX_INLINE_SERVICES
 from manager.api.web.web import service_urls
 from manager.dispatcher.request_counts import count_requests
+from manager.findings.cluster_backups import cluster_backup_notices
 from manager.findings.cut_off import cut_off_notices, pending_choice_notices
 from manager.findings.development import development_notices
 from manager.findings.disks import low_disk_notices
@@ -147,6 +148,7 @@ class StatusApi(Endpoints):
         notices += development_notices(view, services, placements, self._context.hostname_checker)
         if shows_cluster:
             findings = finder.check_all()
+            notices += cluster_backup_notices(view)
         else:
             subjects: list[Subject] = [*services, *stacks, *placements]
             findings = finder.check_applications(subjects)

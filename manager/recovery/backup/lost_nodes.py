@@ -23,7 +23,7 @@ from common.protocol.cluster_backup import RecoveredData
 from common.protocol.node_access import SSH_ADDRESS_LABEL, SSH_RESOLVED_LABEL
 from manager.auth.ca.removal import node_removal_changes
 from manager.registry.mutations import delete_lost_content
-from manager.state.backups.backup_targets import find_backup_target, seal_backup_target
+from manager.state.backups.backup_targets import find_backup_target, seal_backup_target, unseal_backup_key
 from manager.state.backups.rehearsal import REHEARSAL_REASON
 from manager.state.tasks.runs import RUNNING, evaluate_job_run, list_job_runs, stop_active_runs
 from manager.state.vault import Vault
@@ -92,9 +92,13 @@ def _resume_cluster_backups(
         )
     )
     if plan is not None:
+        passphrase = ""
         if old := find_backup_target(view, plan.schedule.to):
+            passphrase = unseal_backup_key(vault, old).passphrase
             yield DeleteObject(old)
-        yield PutObject(seal_backup_target(vault, replace(recovered.source, name=plan.schedule.to)))
+        yield PutObject(
+            seal_backup_target(vault, replace(recovered.source, name=plan.schedule.to), passphrase=passphrase)
+        )
 
 
 def _inherit_labels(view: StoreView, node_id: str, lost: Sequence[Node], hostname: str) -> Iterator[Change]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime, timedelta
 
 from common.clock import is_in_future
-from common.model import EPOCH, SECOND, Cluster, ClusterBackupPlan, ClusterBackupStatus
+from common.model import EPOCH, SECOND, Cluster, ClusterBackupPlan, ClusterBackupStatus, VolumePlacement
 from common.notation.units import duration_text
 
 
@@ -14,6 +15,21 @@ def next_cluster_backup_time(plan: ClusterBackupPlan, status: ClusterBackupStatu
     if status.failures or plan.requests != status.served_requests or is_in_future(status.last_success_at, now):
         return EPOCH
     return status.last_success_at + _interval(plan)
+
+
+def has_scheduled_backup(placement: VolumePlacement) -> bool:
+    return any(time != EPOCH for time in placement.backups_by_node.values())
+
+
+def lacks_backed_up_volume(status: ClusterBackupStatus, placements: Iterable[VolumePlacement]) -> bool:
+    """Return whether a volume has had its first scheduled backup since the cluster's last one, which makes the next one due.
+
+    A target is added before the stacks that use it are deployed, and a recovery restores only the volumes that the state lists.
+    """
+    if status.volumes is None:
+        return False
+    known = set(status.volumes)
+    return any(placement.id not in known and has_scheduled_backup(placement) for placement in placements)
 
 
 def describe_cluster_backup_problem(cluster: Cluster, now: datetime) -> str:

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from common.backup_keys import BackupKey, generate_cluster_passphrase, parse_backup_key
 from common.errors import InvalidArgument
 from common.ids import random_object_id
 from common.masking import mask_credentials
 from common.model import BackupTarget, BackupTargetSpec, Cluster, Node, Target, VolumePlacement
-from common.model.target import NODES_PREFIX
+from common.model.target import NODES_PREFIX, SealedTarget
 from common.net.tunnel_api import NodeLocation
 from manager.state.backups.backup_repositories import find_repository_hosts
 from manager.state.lookup import node_name, require_object
@@ -33,16 +34,40 @@ def resolve_backup_target_nodes(view: StoreView, target: Target) -> Target:
     )
 
 
-def seal_backup_target(vault: Vault, target: Target, id: str = "") -> BackupTarget:
+def seal_backup_target(vault: Vault, target: Target, id: str = "", passphrase: str = "") -> BackupTarget:
+    """Encrypt a target. `passphrase` completes its key, if that is only a password."""
     id = id or random_object_id()
     spec = BackupTargetSpec(
         name=target.name, repository=mask_credentials(target.repository), variables=sorted(target.environment)
     )
-    return BackupTarget(id=id, spec=spec, sealed=vault.seal(id, msgspec.msgpack.encode(target)))
+    key = parse_backup_key(target.key)
+    fields = asdict(replace(target, key=key.password))
+    content = SealedTarget(**fields, cluster_passphrase=key.passphrase or passphrase)
+    return _seal_content(vault, BackupTarget(id=id, spec=spec), content)
+
+
+def unseal_backup_key(vault: Vault, target: BackupTarget) -> BackupKey:
+    """Return the whole key, which must not reach a worker. Raises Unavailable."""
+    content = _unseal_content(vault, target)
+    return BackupKey(content.key, content.cluster_passphrase)
+
+
+def with_new_passphrase(vault: Vault, target: BackupTarget) -> BackupTarget:
+    content = replace(_unseal_content(vault, target), cluster_passphrase=generate_cluster_passphrase())
+    return _seal_content(vault, target, content)
+
+
+def _seal_content(vault: Vault, target: BackupTarget, content: SealedTarget) -> BackupTarget:
+    sealed = vault.seal(target.id, msgspec.msgpack.encode(content))
+    return replace(target, sealed=sealed, has_passphrase=bool(content.cluster_passphrase))
+
+
+def _unseal_content(vault: Vault, target: BackupTarget) -> SealedTarget:
+    return msgspec.msgpack.decode(vault.unseal(target.id, target.sealed), type=SealedTarget)
 
 
 def unseal_backup_target(view: StoreView, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
-    """Decrypt a target and add the addresses of its nodes. Raises Unavailable."""
+    """Decrypt a target, without its passphrase, and add the addresses of its nodes. Raises Unavailable."""
     decrypted = msgspec.msgpack.decode(unseal(target.id, target.sealed), type=Target)
     if target.spec.node_ids:  # removed nodes are replaced only in the spec
         decrypted = replace(decrypted, repository=target.spec.repository)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from common.backup_keys import parse_backup_key
 from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
@@ -91,10 +92,9 @@ def test_backup_to_cluster_target_stores_no_plaintext_credentials(cluster: Daemo
     wait_for_cluster_volume(manager, "data")
     repository = manager.directory / "repository"
     added = manager.shoal("volume", "target", "add", "offsite", str(repository), "-e", "WORD=sesame")
-    key = added.stdout.strip()
-    assert (added.returncode, len(key), "Store this repository key outside" in added.stderr) == (0, 43, True), (
-        added.stderr
-    )
+    key = parse_backup_key(added.stdout)
+    assert (added.returncode, "Store this key outside" in added.stderr) == (0, True), added.stderr
+    assert (len(key.password), len(key.passphrase)) == (43, 43)
     assert manager.shoal("volume", "target", "key", "offsite").stdout == added.stdout
     listed = json.loads(manager.shoal("volume", "target", "ls", "--json").stdout)
     assert listed == {"Name": "offsite", "Repository": str(repository), "Cluster": "the cluster", "Env": "WORD"}
@@ -103,7 +103,7 @@ def test_backup_to_cluster_target_stores_no_plaintext_credentials(cluster: Daemo
     assert (saved.returncode, "Backed up volume data as snapshot" in saved.stdout) == (0, True), saved.stderr
     snapshots = json.loads(manager.shoal("volume", "snapshots", "offsite", "data", "--json").stdout)
     assert (snapshots["Volume"], snapshots["Node"]) == ("data", cluster.node_id(worker))
-    for secret in (key, "sesame"):
+    for secret in (*key, "sesame"):
         for shoald in cluster.daemons:
             files = [file for file in shoald.root.rglob("*") if file.is_file() and "volumes" not in file.parts]
             assert not [file for file in files if contains(file, secret)]

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from common.backup_keys import parse_backup_key
 from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, daemon_cluster
 from tests.harness.daemon import TMPFS_DIR, Daemon, daemon
 from tests.harness.wait import until
@@ -81,10 +82,12 @@ def lost() -> Iterator[LostCluster]:
 
 def test_recovery_restores_state_images_and_volumes_after_failed_attempts(lost: LostCluster) -> None:
     (lost.directory / "wrong").write_text("wrong")
+    (lost.directory / "password-of-workers").write_text(parse_backup_key((lost.directory / "key").read_text()).password)
     with daemon(*REGISTRY_FLAGS) as node:
         address = "--advertise-addr", node.address
         for flags, message in (
             (lost.recover_flags(key="wrong"), "wrong key"),
+            (lost.recover_flags(key="password-of-workers"), "cannot decrypt the cluster state"),
             (lost.recover_flags(repository="absent"), "does not exist"),
         ):
             failed = node.shoal(*flags, *address)

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
+from common.backup_keys import parse_backup_key
 from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, daemon_cluster
 from tests.harness.daemon import TMPFS_DIR, Daemon, daemon
 from tests.harness.wait import until
@@ -111,7 +112,8 @@ def test_target_is_updated_only_with_working_settings_and_missing_backups_fail_t
     assert "was not changed" in error_of(manager, *update, "--repository", str(directory / "moved"))
     assert "no variable TYPO" in error_of(manager, *update, "--env-rm", "TYPO")
 
-    restic = "restic", "--no-cache", "-r", directory / "repository", "-p", directory / "key"
+    (directory / "password").write_text(parse_backup_key((directory / "key").read_text()).password)
+    restic = "restic", "--no-cache", "-r", directory / "repository", "-p", directory / "password"
     change_key = [*restic, "key", "passwd", "--new-password-file", new_key]
     until(lambda: subprocess.run(change_key, check=False).returncode == 0, "the key is changed", timeout=120)
     run(manager, *update, "--key-file", str(new_key), "-e", "NEW=2", "--env-rm", "OLD")

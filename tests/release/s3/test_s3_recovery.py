@@ -43,13 +43,13 @@ def test_cluster_recovers_from_s3_after_the_loss_of_all_nodes() -> None:
             Reader(hosts, "docs/guides/backup.md", "/tmp/recovery").run_block("cat > s3.env", offsite)
             checksum = _deploy_and_back_up(reader, worker)
             cluster_id = call_host_api(manager, "/swarm")["ID"]
-            saved = reader.run("tar -c s3.env offsite.key passphrase | base64")
+            saved = reader.run("tar -c s3.env offsite.key | base64")
             manager.kill()
             worker.kill()
 
             reader.run("base64 -d | tar -x", replacement, stdin=saved)
             flags = "--from", repository, "--env-file", "s3.env", "--key-file", "offsite.key"
-            recover = " ".join(("shoal cluster recover", *flags, "--passphrase-file passphrase"))
+            recover = " ".join(("shoal cluster recover", *flags))
             _check_errors_change_nothing(reader, replacement, recover, storage)
             _interrupt_recovery(replacement, recover)
             assert "Recovered cluster" in reader.run(recover, replacement)
@@ -81,7 +81,6 @@ def _deploy_and_back_up(reader: Reader, worker: Host) -> str:
     reader.write_file("compose.yaml", PROJECT)
     reader.run("echo hush >password; shoal up --wait")
     reader.run("shoal exec shop_db dd if=/dev/urandom of=/data/rows bs=1M count=100; shoal volume backup shop_data")
-    reader.run_block("openssl rand")
     assert "Backed up the cluster" in reader.run_block("backup-schedule set")
     return reader.run(CHECKSUM)
 
@@ -91,7 +90,8 @@ def _check_errors_change_nothing(reader: Reader, host: Host, recover: str, stora
         return reader.run(f"echo wrong >wrong; ! {command}", host)
 
     assert "wrong key" in fail(recover.replace("offsite.key", "wrong"))
-    assert "it has a passphrase" in fail(recover.removesuffix("--passphrase-file passphrase"))
+    reader.run("cut -d: -f1 offsite.key >password-of-workers", host)
+    assert "it has a passphrase" in fail(recover.replace("offsite.key", "password-of-workers"))
     assert "reachable" in fail(recover.replace(f"{storage.ip}:8333", f"{storage.ip}:8334"))
     host.fill(leave=80 << 20)
     assert "not enough disk space" in fail(f"{recover} --dry-run")

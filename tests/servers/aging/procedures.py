@@ -65,7 +65,7 @@ def go_to_production(site: Site, _: Visitor, __: int) -> None:
 
 @procedure("go_to_production", weight=1)
 def schedule_cluster_backup(site: Site, _: Visitor, __: int) -> None:
-    site.guide("tutorial").run_block("shoal cluster backup-schedule set")
+    site.guide("recovery").run_block("shoal cluster backup-schedule set")
 
 
 @procedure(deploys=True, weight=1)
@@ -203,14 +203,7 @@ def verify_backup(site: Site, _: Visitor, __: int) -> None:
     site.guide("backup").run_block("shoal volume check")
 
 
-@procedure("go_to_production", once=True)
-def set_backup_passphrase(site: Site, _: Visitor, __: int) -> None:
-    guide = site.guide("recovery")
-    guide.run_block("> passphrase")
-    guide.run_block("backup-schedule set")
-
-
-@procedure("set_backup_passphrase", weight=1)
+@procedure("go_to_production", weight=1)
 def back_up_cluster(site: Site, _: Visitor, __: int) -> None:
     expect_text("gallery_web", site.guide("recovery").run_block("shoal cluster verify"))
 

@@ -279,6 +279,7 @@ SHARED: dict[str, Any] = {
     "doctor finding": common.protocol.checkup.DoctorFinding,
     "node identity": common.identity.identity.NodeIdentity,
     "backup target credentials": common.model.target.Target,
+    "sealed backup target": common.model.target.SealedTarget,
     "lifecycle hook": common.model.service.Hook,
 }
 

@@ -14,11 +14,12 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.backup_keys import BackupKey, generate_cluster_passphrase, parse_backup_key
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError, errors_of_field
 from common.masking import mask_credentials
 from common.model import BackupTargetSpec, Target
 from common.model.base import EngineSpec
-from common.model.target import NODES_PREFIX
+from common.model.target import NODES_PREFIX, is_off_site
 from common.notation.pairs import parse_credentials
 from common.notation.restic_variables import describe_overridden_variables
 from common.protocol.backup_api import BACKUP_SITE_PATH, TARGETS_PATH, BackupSite, BackupSiteRequest
@@ -33,7 +34,7 @@ MAX_UNSTORED_KEYS = 100
 
 
 class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
-    """Requests a new target. `key`, or else RESTIC_PASSWORD in `env`, is the repository's key.
+    """Requests a new target. `key`, or else RESTIC_PASSWORD in `env`, is the target's key (common/backup_keys.py).
 
     With `verify`, a target that this node cannot use is rejected. Otherwise it is stored with a warning.
     """
@@ -44,7 +45,8 @@ class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
     key: str = ""
     verify: bool = False
 
-    def to_target(self) -> Target:
+    def to_target(self) -> tuple[Target, str]:
+        """Return the target with its password, and the key's passphrase. Raises InvalidArgument."""
         pairs = [text.partition("=") for text in self.env]
         if any(not name or not equals for name, equals, _ in pairs):
             raise InvalidArgument("invalid Env entry: expected NAME=VALUE", field="Env")
@@ -54,9 +56,10 @@ class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
             raise InvalidArgument(
                 "RESTIC_PASSWORD and --key-file specify different keys: remove one of them", field="Key"
             )
-        target = Target(name=self.name, repository=self.repository, environment=environment, key=self.key or password)
+        key = parse_backup_key(self.key or password)
+        target = Target(name=self.name, repository=self.repository, environment=environment, key=key.password)
         validate_backup_target(target)
-        return target
+        return target, key.passphrase
 
 
 class UpdateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
@@ -69,8 +72,8 @@ class UpdateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
     key: str = ""
     no_verify: bool = False
 
-    def apply_to(self, current: Target) -> Target:
-        """Return the changed target. Raises InvalidArgument."""
+    def apply_to(self, current: Target) -> tuple[Target, str]:
+        """Return the changed target, and the new key's passphrase. Raises InvalidArgument."""
         if self.repository and self.repository.startswith(NODES_PREFIX) != current.repository.startswith(NODES_PREFIX):
             raise InvalidArgument("cannot move a repository to or from cluster nodes: add another target")
         removed = {*self.remove_env}
@@ -80,13 +83,15 @@ class UpdateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
             )
 
         repository = self.repository or current.repository
-        given = CreateBackupTargetRequest(name=self.name, repository=repository, env=self.env, key=self.key).to_target()
+        request = CreateBackupTargetRequest(name=self.name, repository=repository, env=self.env, key=self.key)
+        given, passphrase = request.to_target()
         if given.key and self.no_verify:
             raise InvalidArgument("a new key must be verified, because it replaces the stored one: omit --no-verify")
         kept = {name: value for name, value in current.environment.items() if name not in removed}
-        return replace(
+        updated = replace(
             current, repository=repository, environment=kept | given.environment, key=given.key.strip() or current.key
         )
+        return updated, passphrase
 
 
 class BackupTargetKeyRequest(EngineSpec, frozen=True, kw_only=True):
@@ -115,10 +120,14 @@ class BackupTargetSummary(EngineSpec, frozen=True, kw_only=True):
 
 
 class BackupTargetCreatedResponse(EngineSpec, frozen=True, kw_only=True):
-    """Reports a created target. `key` is a generated key; `warning` explains why this node cannot use the target yet."""
+    """Reports a created target. `key` is a generated key; `warning` explains why this node cannot use the target yet.
+
+    `note` reports whether the cluster's state is backed up too.
+    """
 
     key: str = ""
     warning: str = ""
+    note: str = ""
 
 
 class BackupTargetEndpoints:
@@ -167,7 +176,7 @@ class BackupTargetEndpoints:
     async def add(self, request: web.Request) -> web.Response:
         """Add a target, generating a key if none is known and initializing the repository if it does not exist."""
         body = await http.read_json(request, CreateBackupTargetRequest)
-        requested = body.to_target()
+        requested, passphrase = body.to_target()
         targets = self._backups.targets
         names = {target.name for target in targets.list()} | {spec.name for spec in await self._cluster_targets()}
         if requested.name in names:
@@ -179,17 +188,22 @@ class BackupTargetEndpoints:
         known_key = await self._backups.normalize_key(requested, requested.key)
         known_key = known_key or targets.find_repository_key(requested.repository)
         target = replace(requested, key=known_key or self._reserve_key(requested.repository))
+        is_node_hosted = target.repository.startswith(NODES_PREFIX)
+        if self._uses_cluster_targets and not (known_key or is_node_hosted):
+            passphrase = generate_cluster_passphrase()
 
         warning = ""
         with errors_of_field("Repository"):
-            if body.verify and not target.repository.startswith(NODES_PREFIX):  # nodes serve only stored targets
-                await self._verify_and_store(request, target, has_key=bool(known_key))
+            if body.verify and not is_node_hosted:  # nodes serve only stored targets
+                await self._verify_new(request, target, has_key=bool(known_key))
+                stored, note = await self._store(target, passphrase)
+                targets.save(replace(stored, initialized=True))
             else:
-                warning = await self._store_and_open(request, target)
+                stored, note = await self._store(target, passphrase)
+                warning = await self._open(request, stored)
         self._unstored_keys.pop(target.repository, None)
-        return http.json_response(
-            BackupTargetCreatedResponse(key="" if known_key else target.key, warning=warning), 201
-        )
+        key = "" if known_key else _with_whole_key(target, passphrase).key
+        return http.json_response(BackupTargetCreatedResponse(key=key, warning=warning, note=note), 201)
 
     def _reserve_key(self, repository: str) -> str:
         """Return a generated key, which stays the same until the target is stored.
@@ -201,7 +215,7 @@ class BackupTargetEndpoints:
             del self._unstored_keys[next(iter(self._unstored_keys))]
         return key
 
-    async def _verify_and_store(self, request: web.Request, target: Target, *, has_key: bool) -> None:
+    async def _verify_new(self, request: web.Request, target: Target, *, has_key: bool) -> None:
         try:
             async with http.interrupt_on_disconnect(request):
                 await self._backups.verify_new_target(target, has_key=has_key)
@@ -209,12 +223,9 @@ class BackupTargetEndpoints:
             raise type(error)(
                 f"backup target {target.name} was not added: {error.message}", field=error.field
             ) from None
-        stored = await self._store(target)
-        self._backups.targets.save(replace(stored, initialized=True))
 
-    async def _store_and_open(self, request: web.Request, target: Target) -> str:
+    async def _open(self, request: web.Request, stored: Target) -> str:
         """Return why this node cannot use the stored target, or "" if it can."""
-        stored = await self._store(target)
         try:
             async with http.interrupt_on_disconnect(request):
                 await self._backups.ensure_repository(stored)
@@ -222,17 +233,23 @@ class BackupTargetEndpoints:
             return error.message
         return ""
 
-    async def _store(self, target: Target) -> Target:
+    async def _store(self, target: Target, passphrase: str) -> tuple[Target, str]:
+        """Return the stored target, and a note about the cluster's backups."""
         targets = self._backups.targets
         if not self._uses_cluster_targets:
-            return targets.add(target)
-        await self._manager.call("POST", TARGETS_PATH, target)
-        return targets.resolve_cluster_target(await self._find_cluster_target(target.name) or target)
+            note = ""
+            if self._membership.is_standalone and is_off_site(target.repository):
+                note = f"To back up secrets and stored variables too, run `shoal cluster backup-schedule set {target.name}`."
+            return targets.add(target), note
+
+        response = await self._manager.call("POST", TARGETS_PATH, _with_whole_key(target, passphrase))
+        site = await self._find_site(target.name)
+        return targets.resolve_cluster_target(site.target or target), msgspec.json.decode(response, type=str)
 
     async def reveal_key(self, request: web.Request) -> web.Response:
         name = (await http.read_json(request, BackupTargetKeyRequest)).name
-        target = await self._find_cluster_target(name) or self._require_local_target(name)
-        response: BackupTargetKeyJson = {"Key": target.key}
+        site = await self._find_site(name)
+        response: BackupTargetKeyJson = {"Key": site.user_key if site.target else self._require_local_target(name).key}
         return http.json_response(response)
 
     def _require_local_target(self, name: str) -> Target:
@@ -246,19 +263,19 @@ class BackupTargetEndpoints:
             )
         return matches[0]
 
-    async def _find_cluster_target(self, name: str) -> Target | None:
+    async def _find_site(self, name: str) -> BackupSite:
         if not self._uses_cluster_targets:
-            return None
+            return BackupSite()
         response = await self._manager.call("POST", BACKUP_SITE_PATH, BackupSiteRequest(target=name))
-        return msgspec.json.decode(response, type=BackupSite).target
+        return msgspec.json.decode(response, type=BackupSite)
 
     async def update(self, request: web.Request) -> web.Response:
         """Change a target's credentials, key or address, provided that they open its repository."""
         body = await http.read_json(request, UpdateBackupTargetRequest)
-        shared = await self._find_cluster_target(body.name)
+        shared = (await self._find_site(body.name)).target
         current = shared or self._require_local_target(body.name)
 
-        updated = body.apply_to(current)
+        updated, passphrase = body.apply_to(current)
         if not body.no_verify:
             try:
                 async with http.interrupt_on_disconnect(request):
@@ -267,7 +284,7 @@ class BackupTargetEndpoints:
                 raise type(error)(f"backup target {body.name} was not changed: {error.message}") from None
 
         if shared:
-            await self._manager.call("PUT", TARGETS_PATH, replace(updated, nodes=[]))
+            await self._manager.call("PUT", TARGETS_PATH, _with_whole_key(replace(updated, nodes=[]), passphrase))
         else:
             self._backups.targets.save(updated)
         return http.empty_response()
@@ -292,6 +309,10 @@ class BackupTargetEndpoints:
                 raise
             await self._manager.call("DELETE", f"{TARGETS_PATH}/{quote(name, safe='')}")
         return http.empty_response()
+
+
+def _with_whole_key(target: Target, passphrase: str) -> Target:
+    return replace(target, key=BackupKey(target.key, passphrase).format())
 
 
 async def _parse_credentials(request: web.Request) -> web.Response:

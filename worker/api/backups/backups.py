@@ -7,8 +7,10 @@ from typing import Any, Protocol
 
 import msgspec
 from aiohttp import web
+from msgspec.structs import force_setattr
 
 from common.api import http
+from common.backup_keys import parse_backup_key
 from common.errors import ShoalError
 from common.masking import mask_credentials
 from common.model import Target
@@ -33,6 +35,10 @@ class BackupRequestBase(EngineSpec, frozen=True, kw_only=True, omit_defaults=Tru
     key: str = ""
     on: str = ""
     full_target: Target | None = msgspec.field(name="Account", default=None)
+
+    def __post_init__(self) -> None:
+        """Drop the passphrase of the cluster's backups, because the request may be forwarded to a worker."""
+        force_setattr(self, "key", parse_backup_key(self.key).password)
 
     @property
     def resolved_target(self) -> TargetRef:

@@ -65,6 +65,7 @@ def _source_target(request: RecoverRequest) -> Target:
         raise InvalidArgument("the repository's key is required: pass --key-file")
     if request.repository.startswith(NODES_PREFIX):
         raise InvalidArgument("cannot recover from the lost cluster's nodes: pass a directory or a repository URL")
-    return CreateBackupTargetRequest(
+    target, _ = CreateBackupTargetRequest(
         name="source", repository=request.repository, env=request.env, key=request.key
     ).to_target()
+    return target

@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from common.backup_keys import parse_backup_key
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unauthorized
 from common.model import Target
 from common.protocol.cluster_backup import decrypt_backup_with_any
@@ -88,7 +89,7 @@ class RecoveryPlanner:
         self, request: RecoverRequest, source: RepositoryListing, snapshot: BackupSnapshot, latest: datetime | None
     ) -> RecoveryPlan:
         """Plan the recovery of the cluster in `snapshot`, with the volumes as they were at `latest`. Raises ShoalError."""
-        backup = await self._read_state(source.repository, snapshot, request.passphrases)
+        backup = await self._read_state(source.repository, snapshot, request)
         inventory = msgspec.json.decode(await self._manager.call("POST", INVENTORY_PATH, backup), type=BackupInventory)
         known = {volume.name for volume in inventory.volumes}
         if unknown := sorted({*request.exclude_volumes} - known):
@@ -135,7 +136,7 @@ class RecoveryPlanner:
         )
 
     async def _read_state(
-        self, repository: BackupRepository, snapshot: BackupSnapshot, passphrases: list[bytes]
+        self, repository: BackupRepository, snapshot: BackupSnapshot, request: RecoverRequest
     ) -> bytes:
         """Return the decrypted backup. Raises Unauthorized."""
         with translate_disk_full("the cluster backup"):
@@ -151,13 +152,18 @@ class RecoveryPlanner:
             ) from None
         finally:
             await remove_tree(directory)
+
+        candidates = [*request.passphrases]
+        if passphrase := parse_backup_key(request.key).passphrase:
+            candidates.append(passphrase.encode())
+        candidates.append(default_backup_passphrase(repository.target))
         try:
-            candidates = passphrases or [default_backup_passphrase(repository.target)]
             return await asyncio.to_thread(decrypt_backup_with_any, encrypted, candidates)
         except Unauthorized:
-            problem = "incorrect passphrase" if passphrases else "it has a passphrase"
+            problem = "incorrect passphrase" if request.passphrases else "it has a passphrase that this key lacks"
             raise Unauthorized(
-                f"cannot decrypt the cluster state: {problem}. Pass --passphrase-file if, and only if, the backup schedule had one"
+                f"cannot decrypt the cluster state: {problem}. Pass the key that the target had at the time of the backup or, "
+                "if the schedule had its own passphrase, --passphrase-file"
             ) from None
 
     async def _list_other_targets(

@@ -4,7 +4,7 @@ import dataclasses
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -46,7 +46,7 @@ from manager.findings.overdue import cluster_backup_findings
 from manager.recovery.backup.inventory import list_backup_inventory, needed_blob_sizes
 from manager.recovery.backup.restoring import build_restored_state, capture_backup, load_backup_state
 from manager.recovery.backup.schedule import describe_cluster_backup_problem, next_cluster_backup_time
-from manager.state.backups.backup_targets import seal_backup_target, unseal_backup_target
+from manager.state.backups.backup_targets import seal_backup_target, unseal_backup_key, unseal_backup_target
 from manager.store.base import StoredObject, StoreView
 from manager.store.view import LiveStoreView
 from tests.harness.controllers import SteppedController
@@ -81,7 +81,7 @@ async def server() -> AsyncIterator[Manager]:
         data, files = Mount(type="volume", source="data", target="/d"), Mount(type="bind", source="/srv", target="/f")
         await server.put(
             replace(server.cluster, backup_plan=ClusterBackupPlan(schedule=HOURLY, passphrase=passphrase)),
-            seal_backup_target(vault, Target(name="offsite", repository="/old", key="key")),
+            seal_backup_target(vault, Target(name="offsite", repository="/old", key="key:cluster:hush")),
             *(record for name in ("current", "previous", "tagged", "unused") for record in image(name)),
             Service(
                 id="db",
@@ -133,6 +133,7 @@ async def test_recovered_state_refers_only_to_the_new_node_and_its_data(server: 
     assert {tuple(content.holders) for content in view.all(RegistryContent)} == {("new",)}
     unsealed = unseal_backup_target(view, server.context.vault.unseal, target)
     assert (unsealed.name, unsealed.repository, cluster.recoveries) == ("offsite", "/copy", 1)
+    assert (unsealed.key, unseal_backup_key(server.context.vault, target).format()) == ("key", "key:cluster:hush")
 
 
 async def test_recovery_without_a_volume_stops_its_service_and_reports_the_loss(server: Manager) -> None:
@@ -165,6 +166,23 @@ async def test_failed_backup_is_reported_until_a_retry_succeeds(server: Manager)
     assert (findings(), [request.passphrase for request in requests]) == ([], [b"hush", b"hush"])
     late = server.cluster.backup_status.last_success_at + timedelta(hours=3)
     assert "is overdue" in describe_cluster_backup_problem(server.cluster, late)
+
+
+async def test_first_backup_of_a_volume_is_followed_by_one_cluster_backup(server: Manager) -> None:
+    save = AsyncMock(return_value=SaveBackupResponse(snapshot_id="abc"))
+    store, vault = server.store, server.context.vault
+    stepped = SteppedController(
+        store, ClusterBackupController(store, vault, partial(capture_backup, store, vault), save)
+    )
+    await stepped.advance()
+    assert save.await_count == 1
+
+    for hours in (1, 2):
+        (placement,) = store.view().all(VolumePlacement)
+        await server.put(replace(placement, backups_by_node={MANAGER_ID: TAKEN_AT + timedelta(hours=hours)}))
+        await stepped.advance(120)
+        await stepped.advance(120)
+        assert save.await_count == 2
 
 
 async def test_rehearsal_runs_no_controller_with_effects_outside_the_cluster(server: Manager) -> None:

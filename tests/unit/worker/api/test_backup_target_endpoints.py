@@ -5,13 +5,16 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
+import msgspec
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from common.api import http
+from common.api.parse import parse_json
 from common.errors import Unavailable
 from common.notation.pairs import collect_credentials
 from worker.api.backups.backup_targets import BackupTargetEndpoints
+from worker.api.backups.backups import BackupRequest
 from worker.storage.backups.targets import BackupTargetStore
 
 PATH = "/shoal/v1/volumes/targets"
@@ -62,3 +65,9 @@ async def test_invalid_credentials_reveal_no_value(client: TestClient[Any, Any],
     response = await client.post(f"{PATH}/credentials", json={"Text": f"A=1\n{line}"})
     assert response.status == 400
     assert await response.json() == {"message": 'invalid line 2: expected NAME=VALUE or export NAME="VALUE"'}
+
+
+def test_request_that_may_be_forwarded_to_a_worker_has_only_the_password() -> None:
+    request = parse_json('{"Volume": "data", "Key": "password:cluster:hush"}', BackupRequest)
+    assert request.key == "password"
+    assert b"hush" not in msgspec.json.encode(request)
