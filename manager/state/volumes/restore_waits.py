@@ -42,8 +42,8 @@ def describe_restore_wait(view: StoreView, placement: VolumePlacement, leaving: 
     choose = f"`shoal volume choose {name} {node} --empty`"
     if placement.backed_up_at == EPOCH:
         return (
-            f"no scheduled backup of it is known, so its tasks wait until an admin runs {choose} to start without data, "
-            f"or restores another backup with `shoal volume restore {name} --from TARGET --on {node}`"
+            f"its tasks wait until an admin runs {choose} to start without data, or restores a backup with "
+            f"`shoal volume restore {name} --from TARGET --on {node}`, although no scheduled one is known"
         )
     return f"its tasks wait until an admin runs {restore}, or {choose} to start without data"
 

@@ -68,7 +68,8 @@ def test_database_waits_for_the_printed_restore(tmp_path: Path, role: str, flags
         for output in (removal, *outputs):
             assert "tasks wait until an admin runs `shoal volume restore shop_data --on" in " ".join(output.split())
             assert "reservations" not in output
-        assert "`shoal volume choose shop_uploads " in " ".join(outputs[0].split())
+        status = run("status", "shop", "--no-trunc", code=1)
+        assert "`shoal volume choose shop_uploads " in " ".join(status.split())
         assert not {"shop_data", "shop_uploads"} & {*run("volume", "ls", "--quiet").split()}
 
         command = re.search(r"`shoal (volume restore [^`]+)`", removal)[1]

@@ -73,7 +73,7 @@ def test_database_waits_for_the_restore_that_the_removal_names(world: World) -> 
 @pytest.mark.parametrize("settings", [SCHEDULED, PLAIN])
 def test_database_without_a_known_backup_waits_for_an_empty_start(world: World, settings: StackSettings) -> None:
     (warning,) = remove(world, start_database(world, settings))
-    assert "no scheduled backup of it is known, so its tasks wait" in warning
+    assert f"its tasks wait until an admin runs `shoal volume choose {VOLUME} " in warning
     assert f"`shoal volume restore {VOLUME} --from TARGET --on " in world.waiting_reason()
     assert world.read_rows() is None
     assert world.choose(suggested_machine(world, rf"`shoal volume choose {VOLUME} (\w+) --empty`"), empty=True)
