@@ -51,8 +51,9 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
     sealed: bytes = b""
     # state from a former manager role is on disk and awaits removal
     has_stale_manager_state: bool = msgspec.field(name="remains", default=False)
-    backup_id: str = ""  # this and the next field are as in Cluster
+    backup_id: str = ""  # this and the next two fields are as in Cluster
     is_rehearsal: bool = False
+    blocks_outbound: bool = False
     is_only_node: bool | None = None  # of its cluster; None until a manager has reported that
     records_store: bool = False  # its store has been recorded from the first start, so no record means no state
 

@@ -75,8 +75,9 @@ class CertificateResponse(msgspec.Struct, frozen=True, kw_only=True, omit_defaul
     cluster_key: bytes = b""
     other_keys: list[bytes] = []
     unlock_key: str | None = None
-    backup_id: str = ""  # this and the next field are as in Cluster
+    backup_id: str = ""  # this and the next two fields are as in Cluster
     is_rehearsal: bool = False
+    blocks_outbound: bool = False
     overlay_subnets: dict[str, str] = {}  # network names by subnet, only in the response to a join
 
 

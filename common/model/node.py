@@ -418,6 +418,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `backup_branches`: the restores and recoveries that led to this cluster, oldest first.
     - `backup_id`: replaces the cluster ID in the snapshots of a recovered cluster. Nodes receive it with their certificates.
     - `is_rehearsal`: the cluster was recovered as a drill, and must not act on anything that the real cluster uses.
+    - `blocks_outbound`: the containers of that rehearsal reach only each other.
     - `tls_info.trust_root`: the root certificate that nodes must trust, or both roots during a rotation.
     """
 
@@ -460,3 +461,4 @@ class Cluster(Object, frozen=True, kw_only=True):
     backup_branches: list[BackupBranch] = []
     backup_id: str = ""
     is_rehearsal: bool = False
+    blocks_outbound: bool = False

@@ -88,6 +88,7 @@ class RecoveredData(msgspec.Struct, frozen=True, kw_only=True):
     stopped_services: set[str]
     point_in_time: datetime | None = None  # None if the newest snapshots were restored
     is_rehearsal: bool = False
+    blocks_outbound: bool = False
     recreated_volumes: set[str] = set()
 
 

@@ -124,11 +124,16 @@ class RecoverRequest(EngineSpec, frozen=True, kw_only=True):
     exclude_volumes: list[str] = []
     dry_run: bool = False
     rehearse: bool = False
+    allow_outbound: bool = False
     use_reserve: bool = False
     backup_id: str = ""
     listen_addr: str = ""
     advertise_addr: str = ""
     data_path_addr: str = ""
+
+    @property
+    def blocks_outbound(self) -> bool:
+        return self.rehearse and not self.allow_outbound
 
 
 class PlannedVolume(EngineSpec, frozen=True, kw_only=True):
@@ -157,3 +162,4 @@ class RecoverySummary(EngineSpec, frozen=True, kw_only=True):
     backup_id: str = ""
     other_backup_ids: dict[str, datetime] = {}
     space_warning: str = ""
+    blocks_outbound: bool = False

@@ -73,6 +73,7 @@ def with_certificate(identity: NodeIdentity, response: CertificateResponse, key:
         cluster_id=response.cluster_id,
         backup_id=response.backup_id,
         is_rehearsal=response.is_rehearsal,
+        blocks_outbound=response.blocks_outbound,
         role=response.role,
         certificate=response.certificate,
         roots=response.roots,

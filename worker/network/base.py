@@ -95,10 +95,14 @@ class NetworkSandbox(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LocalNodeInfo(msgspec.Struct, frozen=True):
-    """Identifies this node. `data_path` is its address for overlay traffic, or "" on a standalone node."""
+    """Identifies this node. `data_path` is its address for overlay traffic, or "" on a standalone node.
+
+    `blocks_outbound` is set in a recovery rehearsal, whose containers reach only each other.
+    """
 
     node_id: str = ""
     data_path: str = ""
+    blocks_outbound: bool = False
 
 
 class NetworkRef(msgspec.Struct, frozen=True):

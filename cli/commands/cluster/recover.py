@@ -32,8 +32,11 @@ _WARNING = "This node will replace all nodes of that cluster. Make sure that non
 _RECOVERY_NOTICE = (
     "Scheduled jobs, notifications and backups will resume. If the cluster is still running, use --rehearse instead."
 )
-_REHEARSAL_NOTICE = """This is a rehearsal: backups, scheduled jobs, notifications, certificate orders and Git deploys stay off.
-Services start with their real secrets, and can reach whatever this machine can reach."""
+_REHEARSAL_NOTICE = (
+    "This is a rehearsal: backups, scheduled jobs, notifications, certificate orders and Git deploys stay off."
+)
+_BLOCKED_NOTICE = "Services reach only each other: they have no outbound network."
+_OUTBOUND_NOTICE = "Services start with their real secrets, and can reach whatever this machine can reach."
 
 
 @click.command(
@@ -68,6 +71,7 @@ Services start with their real secrets, and can reach whatever this machine can 
 @click.option("--exclude-volume", multiple=True, metavar="VOLUME", help="Do not restore this volume; repeatable")
 @click.option("--dry-run", is_flag=True, help="Only show what would be restored")
 @click.option("--rehearse", is_flag=True, help="Recover a copy that runs no backups, scheduled jobs or notifications")
+@click.option("--allow-outbound", is_flag=True, help="Let the services of a rehearsal connect to other machines")
 @click.option(
     "--backup-id", default="", metavar="ID", help="Copy of the cluster to recover, if it was recovered before"
 )
@@ -93,6 +97,8 @@ def recover(
 
     If the command is interrupted, run it again to continue.
     """
+    if fields["allow_outbound"] and not fields["rehearse"]:
+        raise click.UsageError("--allow-outbound requires --rehearse")
     with as_usage_error():
         variables = collect_credentials(env_file, env)
     request = RecoverRequest(
@@ -134,6 +140,8 @@ def _send_request(
                 if show_summary:
                     _print_summary(summaries[0])
                     print(_REHEARSAL_NOTICE if request.rehearse else _RECOVERY_NOTICE, flush=True)
+                    if request.rehearse:
+                        print(_BLOCKED_NOTICE if summaries[0].blocks_outbound else _OUTBOUND_NOTICE, flush=True)
                     print_warning(summaries[0].space_warning)
             yield message
 

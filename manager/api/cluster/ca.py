@@ -195,6 +195,7 @@ def certificate_response(
         cluster_id=cluster.id,
         backup_id=cluster.backup_id,
         is_rehearsal=cluster.is_rehearsal,
+        blocks_outbound=cluster.blocks_outbound,
         role=peer.role,
         certificate=certificate,
         roots=cluster.tls_info.trust_root,

@@ -75,6 +75,7 @@ class ClusterBackupEndpoints:
             cluster_id=restored.cluster.id,
             backup_id=restored.cluster.backup_id,
             is_rehearsal=restored.cluster.is_rehearsal,
+            blocks_outbound=restored.cluster.blocks_outbound,
             role=peer.role,
             certificate=chain,
             roots=restored.cluster.tls_info.trust_root,

@@ -87,6 +87,7 @@ def _resume_cluster_backups(
             backup_branches=[*earlier, branch],
             backup_id=branch.id,
             is_rehearsal=recovered.is_rehearsal,
+            blocks_outbound=recovered.blocks_outbound,
             backup_status=ClusterBackupStatus(),
             recoveries=cluster.recoveries + 1,
         )

@@ -19,7 +19,11 @@ class NetworkAttachmentClient:
         self._membership = membership
 
     def local_node(self) -> LocalNodeInfo:
-        return LocalNodeInfo(node_id=self._membership.node_id, data_path=self._membership.data_path_address())
+        return LocalNodeInfo(
+            node_id=self._membership.node_id,
+            data_path=self._membership.data_path_address(),
+            blocks_outbound=self._membership.identity.blocks_outbound,
+        )
 
     async def attach(
         self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]

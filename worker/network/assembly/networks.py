@@ -63,6 +63,7 @@ from worker.network.firewall.vxlan_senders import VxlanSenders, detect_source_ad
 from worker.network.kernel import namespaces
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.netlink import NetlinkSocket
+from worker.network.kernel.nft import NftError
 from worker.network.kernel.rtnl import list_prefixed_addresses, routed_subnets
 from worker.network.liveness.connections import TaskConnections
 from worker.network.model import options
@@ -97,6 +98,7 @@ class LocalNetworkManager:
     def __init__(self, settings: DaemonSettings, events: EventBus, plane: NetworkControlPlane) -> None:
         self._settings = settings
         self._events = events
+        self._local_node = plane.local_node
         self._records = NetworkRecordStore(settings)
         self._catalog = NetworkCatalog()
         self._threads = NetnsThreadPool()
@@ -117,7 +119,9 @@ class LocalNetworkManager:
         self._publisher = PortPublisher(self._firewall, self._ports, self._threads)
         etc = ContainerEtcFiles(settings, self._records)
         self._vips = VipBalancer(self._threads)
-        self._dns = SandboxDns(self._records, self._catalog, etc, self._vips, self._threads)
+        self._dns = SandboxDns(
+            self._records, self._catalog, etc, self._vips, self._threads, lambda: plane.local_node().blocks_outbound
+        )
         self._sandboxes = NetworkSandboxes(
             self._records,
             self._catalog,
@@ -289,6 +293,7 @@ class LocalNetworkManager:
             self._attachments.restore(record.id, {endpoint.network_id for endpoint in record.endpoints} - assigned)
         self._publisher.restore_forwards(self._sandboxes.port_forwards())
         await self.forwarding.load()
+        self._firewall.blocks_outbound = self._local_node().blocks_outbound
         await self._rule_checks.rebuild()
         if not any(self._sandboxes.all()):  # as after a reboot; running containers must not wait for their daemon
             await self.firewall_watcher.restore_at_boot()
@@ -343,6 +348,7 @@ class LocalNetworkManager:
         """Create the namespace with its endpoints, ports and DNS, or roll back on failure."""
         if self._sandboxes.describe(spec.container_id) is not None:
             raise Conflict(f"container {spec.name} already has a network sandbox", ("container", spec.container_id))
+        await self._enforce_outbound_block(spec.attachments)
         try:
             if spec.assigned:
                 async with respect_host_processes(self.foreign_ports, spec.ports):
@@ -358,6 +364,29 @@ class LocalNetworkManager:
             self._publish_event("connect", network, spec.container_id)
         return sandbox
 
+    async def _enforce_outbound_block(self, attachments: Iterable[NetworkAttachmentRequest]) -> None:
+        """Update the firewall if the node has entered or left a rehearsal. Raises Forbidden for a network that bypasses it."""
+        is_blocked = self._local_node().blocks_outbound
+        if self._firewall.blocks_outbound != is_blocked:
+            self._firewall.blocks_outbound = is_blocked
+            try:
+                await self._rule_checks.rebuild()
+            except NftError:
+                self._firewall.blocks_outbound = not is_blocked  # so that the next container tries again
+                raise
+
+        for attachment in attachments if is_blocked else ():
+            try:
+                network = self._catalog.find(attachment.network)
+            except NotFound:
+                continue  # an overlay network that this node has yet to join
+            if network.mode in ("host", "macvlan"):
+                raise Forbidden(
+                    f"a recovery rehearsal has no outbound network, which it cannot enforce on network {network.name}: "
+                    "use another network, or rehearse on another machine with --allow-outbound",
+                    ("network", network.name),
+                )
+
     async def close_sandbox(self, container_id: str) -> None:
         """Release the sandbox's addresses, ports, namespace and files. Idempotent."""
         networks = list(self._catalog.container_networks(container_id))
@@ -368,6 +397,7 @@ class LocalNetworkManager:
         self._schedule_cleanup(networks)
 
     async def connect(self, container_id: str, attachment: NetworkAttachmentRequest) -> EndpointSettings:
+        await self._enforce_outbound_block([attachment])
         attachment = await self._attachments.attach(self._sandboxes.get_record(container_id).spec, attachment)
         network = self._catalog.find(attachment.network)
         try:

@@ -11,6 +11,9 @@ worker/network/firewall/antispoofing.py.
 Traffic is forwarded to a bridge only if it belongs to an established connection or arrived through a published port. Other networks
 and external hosts can therefore reach only a container's published ports, even if they have a route to its address. With
 `enable_icc=false`, bridge port isolation separates the containers of one network (worker/network/sandbox/plumbing.py).
+
+A recovery rehearsal treats all bridges like internal networks, except that connections from outside still arrive, and that the host's
+own addresses are closed too, apart from the ports of services.
 """
 
 from __future__ import annotations
@@ -24,6 +27,22 @@ import msgspec
 from worker.network.firewall.uplinks import UPLINK_CHAIN, UplinkFilter, uplink_filter_commands
 from worker.network.kernel.nft import NftContext
 from worker.network.model.live import BridgeFirewallRules
+
+_OUTBOUND_CHAINS = """  chain outbound {
+    ct direction reply accept
+    icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept
+    drop
+  }
+  chain outbound_forward {
+    type filter hook forward priority filter; policy accept;
+    iifname @bridges oifname != @bridges goto outbound
+  }
+  chain outbound_input {
+    type filter hook input priority filter; policy accept;
+    tcp dport @served accept
+    iifname @bridges goto outbound
+  }
+"""
 
 
 class PortForward(msgspec.Struct, frozen=True):
@@ -136,6 +155,11 @@ def firewall_table_script(name: str) -> str:
 """
 
 
+def _outbound_script(name: str) -> str:
+    """Return the script that adds the chains which let containers connect only to each other."""
+    return f"table inet {name} {{\n{_OUTBOUND_CHAINS}}}\n"
+
+
 def nft_network_commands(name: str, rules: BridgeFirewallRules, verb: str = "add") -> str:
     interface = f'"{rules.interface}"'
     lines = [_element_command(verb, name, "bridges", [interface])]
@@ -203,6 +227,7 @@ class Firewall:
         self._data_paths: frozenset[tuple[str, int]] = frozenset()
         self.extra_chains: Callable[[str], str] = lambda _: ""  # renders them for a table name
         self.uplink_filter = UplinkFilter()
+        self.blocks_outbound = False  # applied by `rebuild`
         self.listening_ports: frozenset[int] | None = None  # None until the services are known
 
     @property
@@ -218,6 +243,8 @@ class Firewall:
         elements += _tunnel_port_elements(table, self._data_paths)
         elements += _vxlan_filter_commands(table, VxlanFilter(), self._vxlan_filter)
         elements += uplink_filter_commands(table, self.uplink_filter)
+        if self.blocks_outbound:
+            elements += _outbound_script(table)
         return (
             firewall_table_script(table) + self.extra_chains(table) + elements + nft_port_forward_commands(table, ports)
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 
@@ -28,6 +28,7 @@ class SandboxDns:
     etc: ContainerEtcFiles
     vips: VipBalancer
     threads: NetnsThreadPool
+    blocks_outbound: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
         self._names = DnsNameTable()
@@ -127,14 +128,14 @@ class SandboxDns:
         return await self.threads.run(open_sockets, undo=DnsSockets.close)
 
     def _build_config(self, record: SandboxRecord) -> SandboxDnsConfig:
-        """Build the sandbox's DNS config. A sandbox with only internal networks gets no upstream servers, so queries cannot leak."""
+        """Build the sandbox's DNS config. A sandbox without outbound access gets no upstream servers, so queries cannot leak."""
         zones = [
             (network.id, network.name, [(str(subnet.network_address), subnet.prefixlen) for subnet in network.subnets])
             for network in self._dns_networks(record)
         ]
         spec = record.spec
         has_gateway = any(endpoint.gateway4 or endpoint.gateway6 for endpoint in record.endpoints)
-        servers = self.etc.effective_resolv_conf(spec).servers if has_gateway else ()
+        servers = self.etc.effective_resolv_conf(spec).servers if has_gateway and not self.blocks_outbound() else ()
         return SandboxDnsConfig(
             zones,
             [(s, files.is_loopback(s) and s not in spec.dns) for s in servers],

@@ -64,6 +64,7 @@ class RecoveryPlan(NamedTuple):
     other_backup_ids: dict[str, datetime]
     point_in_time: datetime | None
     is_rehearsal: bool
+    blocks_outbound: bool
 
 
 class RecoveryPlanner:
@@ -133,6 +134,7 @@ class RecoveryPlanner:
             other_backup_ids={id: other.last_backup_at for id, other in branches.items() if other is not branch},
             point_in_time=latest,
             is_rehearsal=request.rehearse,
+            blocks_outbound=request.blocks_outbound,
         )
 
     async def _read_state(

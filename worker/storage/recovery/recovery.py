@@ -147,6 +147,7 @@ class ClusterRecovery:
             stopped_services={*plan.stopped_services},
             point_in_time=plan.point_in_time,
             is_rehearsal=plan.is_rehearsal,
+            blocks_outbound=plan.blocks_outbound,
         )
         switch = asyncio.create_task(self.lifecycle.recover(plan.backup, addresses, recovered))
         try:
@@ -236,6 +237,7 @@ def _summarize_plan(plan: RecoveryPlan, size: int, space_warning: str) -> Recove
         counts=plan.counts,
         size=size,
         space_warning=space_warning,
+        blocks_outbound=plan.blocks_outbound,
         backup_id=plan.backup_id,
         other_backup_ids=plan.other_backup_ids,
         volumes=[

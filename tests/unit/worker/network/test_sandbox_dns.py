@@ -5,6 +5,7 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from msgspec.structs import replace
 
 from worker.network.base import NetworkSandboxSpec
 from worker.network.model.records import NetworkEndpoint, SandboxRecord
@@ -41,3 +42,18 @@ async def test_dns_sockets_are_opened_when_moving_from_the_default_bridge_to_a_u
     await dns.update(sandbox_on(), sandbox_on("mynet"))
     assert dns.resolver.is_serving("c")
     open_sockets.assert_awaited_once_with(sandbox_on("mynet"))
+
+
+@pytest.mark.parametrize("is_blocked", [False, True])
+async def test_queries_are_forwarded_only_with_outbound_access(tmp_path: Path, is_blocked: bool) -> None:
+    network = SimpleNamespace(id="app", name="app", subnets=[], embedded_dns=True)
+    etc = Mock(effective_resolv_conf=lambda _: SimpleNamespace(servers=["192.0.2.53"]))
+    records = Mock(resolver_dir=tmp_path, namespaces_dir=tmp_path)
+    dns = SandboxDns(records, Mock(get=lambda _: network), etc, Mock(), Mock(), lambda: is_blocked)
+    dns.resolver = resolver = Mock(flush=AsyncMock())
+    record = sandbox_on("app")
+
+    await dns.start_serving(replace(record, endpoints=(replace(record.endpoints[0], gateway4="10.0.0.1"),)), Mock())
+
+    servers = resolver.add_sandbox.call_args.args[1].upstreams
+    assert servers == ([] if is_blocked else [("192.0.2.53", False)])
