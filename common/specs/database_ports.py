@@ -5,27 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-_DATABASES_BY_PORT = {
-    1433: "SQL Server",
-    1521: "Oracle Database",
-    2181: "ZooKeeper",
-    2379: "etcd",
-    3306: "MySQL",
-    5432: "PostgreSQL",
-    5672: "RabbitMQ",
-    5984: "CouchDB",
-    6379: "Redis",
-    6432: "PgBouncer",
-    7687: "Neo4j",
-    8086: "InfluxDB",
-    9042: "Cassandra",
-    9092: "Kafka",
-    9200: "Elasticsearch",
-    11211: "Memcached",
-    26257: "CockroachDB",
-    27017: "MongoDB",
-    33060: "MySQL",
-}
+from common.specs.known_software import DATABASES_BY_PORT
+
 _ALL_ADDRESSES = ("", "0.0.0.0", "::")
 
 
@@ -41,7 +22,7 @@ class DatabasePort(NamedTuple):
     def describe(self) -> str:
         port = f"port {self.published}" if self.published else "an automatic port"
         return (
-            f"service {self.service} publishes {_DATABASES_BY_PORT[self.target]} on {port} of all addresses, "
+            f"service {self.service} publishes {DATABASES_BY_PORT[self.target]} on {port} of all addresses, "
             "so anyone can connect unless a firewall restricts it"
         )
 
@@ -58,5 +39,5 @@ def find_database_ports(service: str, ports: Iterable[Mapping[str, Any]]) -> lis
     return [
         DatabasePort(service, port["TargetPort"], port.get("PublishedPort", 0))
         for port in ports
-        if port.get("TargetPort") in _DATABASES_BY_PORT and port.get("HostIP", "") in _ALL_ADDRESSES
+        if port.get("TargetPort") in DATABASES_BY_PORT and port.get("HostIP", "") in _ALL_ADDRESSES
     ]

@@ -1,7 +1,4 @@
-"""Recognizes data stores, queue workers and schedulers by their definition, so that they stop first although they are exposed.
-
-docs/reference/updates.md prints these lists.
-"""
+"""Recognizes data stores, queue workers and schedulers by the names in common/specs/known_software.py."""
 
 from __future__ import annotations
 
@@ -10,32 +7,15 @@ import re
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.model import ContainerSpec, ServiceSpec
+from common.specs.known_software import (
+    DATA_STORE_IMAGES,
+    DATA_STORE_PORTS,
+    PROXY_WORDS,
+    SCHEDULER_COMMANDS,
+    SERVER_WORDS,
+    WORKER_COMMANDS,
+)
 from common.web.service_routes import explicit_web_routes
-
-DATA_STORE_IMAGES = {
-    "activemq", "beanstalkd", "cassandra", "clickhouse", "cockroach", "consul", "couchdb", "dragonfly", "eclipse-mosquitto",
-    "elasticsearch", "etcd", "influxdb", "kafka", "keydb", "mariadb", "meilisearch", "memcached", "minio", "mongo", "mongodb",
-    "mosquitto", "mssql", "mysql", "nats", "opensearch", "postgis", "postgres", "postgresql", "qdrant", "rabbitmq", "redis",
-    "redis-stack", "redpanda", "solr", "typesense", "valkey", "zookeeper",
-}  # fmt: skip
-DATA_STORE_PORTS = {1433, 1521, 1883, 3306, 4222, 5432, 5672, 6379, 11211, 11300, 26257, 27017}
-PROXY_WORDS = {
-    "apache", "caddy", "envoy", "haproxy", "httpd", "kong", "nginx", "openresty", "pgbouncer", "pgcat", "pgpool", "proxy",
-    "proxysql", "socat", "swag", "traefik", "varnish", "varnishd",
-}  # fmt: skip
-WORKER_COMMANDS = {
-    "artisan horizon", "artisan queue:listen", "artisan queue:work", "artisan schedule:work", "celery ... beat",
-    "celery ... worker", "dramatiq", "messenger:consume", "qcluster", "resque:work", "rq worker", "rqscheduler", "rqworker",
-    "run_huey", "sidekiq", "supercronic",
-}  # fmt: skip
-SERVER_WORDS = {
-    "daphne", "flower", "fpm", "granian", "gunicorn", "hypercorn", "puma", "serve", "unicorn", "uvicorn", "uwsgi",
-}  # fmt: skip
-SCHEDULER_COMMANDS = {
-    "artisan schedule:run", "artisan schedule:work", "celery ... --beat", "celery ... -B", "celery ... beat", "clockwork", "cron",
-    "crond", "messenger:consume ... scheduler_default", "qcluster", "resque:scheduler", "rq ... --with-scheduler", "rq ... -s",
-    "rqscheduler", "rqworker ... --with-scheduler", "run_huey", "supercronic",
-}  # fmt: skip
 
 
 def _join_commands(commands: set[str]) -> str:
@@ -44,6 +24,8 @@ def _join_commands(commands: set[str]) -> str:
 
 _WORKER_COMMAND = re.compile(rf"(?:^|[\s/])(?:{_join_commands(WORKER_COMMANDS)})(?:\s|$)")
 _SCHEDULER_COMMAND = re.compile(rf"(?<![\w.-])(?:{_join_commands(SCHEDULER_COMMANDS)})(?![\w-])", re.DOTALL)
+_COMMAND_SEPARATOR = re.compile(r"&&|[;\n]")
+_LAUNCHER = re.compile(r"\s*(?:(?:\S*/)?(?:ba)?sh\s+-\w*c\s+|exec\s+|\S*entrypoint\S*(?:\s+|$))*")
 _OPTION = re.compile(r"(?<!\S)-[\w-]+")
 
 
@@ -58,18 +40,28 @@ def runs_scheduler(spec: ServiceSpec) -> bool:
 
 
 def is_data_store(spec: ServiceSpec) -> bool:
-    return _image_name(spec) in DATA_STORE_IMAGES or _publishes_only_data_ports(spec)
+    """Return whether the service is a recognized data store, whoever publishes its image."""
+    publisher = _repository(spec).rpartition("/")[0].rpartition("/")[2]
+    names = (_image_name(spec), f"{publisher}/{_image_name(spec)}")
+    return not DATA_STORE_IMAGES.isdisjoint(names) or _publishes_only_data_ports(spec)
+
+
+def run_same_program(first: ServiceSpec, second: ServiceSpec) -> bool:
+    """Return whether both services have the same command and image, in any version."""
+    return _repository(first) == _repository(second) and _command(first) == _command(second)
 
 
 def run_server_commands(first: ServiceSpec, second: ServiceSpec) -> bool:
-    """Return whether two data stores both run a server, instead of a tool from its image, such as pg_dump."""
-    return _command(first) == _command(second) or (_has_server_command(first) and _has_server_command(second))
+    """Return whether two data stores both run a server."""
+    return _command(first) == _command(second) or (has_server_command(first) and has_server_command(second))
 
 
-def _has_server_command(spec: ServiceSpec) -> bool:
-    first_word = _command(spec).partition(" ")[0]
-    if not first_word or first_word.startswith("-"):
-        return True
+def has_server_command(spec: ServiceSpec) -> bool:
+    """Return whether a data store runs its server, instead of a tool from its image, such as pg_dump."""
+    last_step = _COMMAND_SEPARATOR.split(_command(spec).strip().rstrip(";"))[-1]
+    first_word = _LAUNCHER.sub("", last_step, count=1).partition(" ")[0]
+    if first_word in ("", "server", "start") or first_word.startswith("-"):
+        return True  # these are arguments of the image's entrypoint
     executable = first_word.rpartition("/")[2]
     return any(executable in (name, f"{name}d", f"{name}-server") for name in DATA_STORE_IMAGES)
 
@@ -82,7 +74,7 @@ def _publishes_only_data_ports(spec: ServiceSpec) -> bool:
 
 
 def _runs_only_worker(spec: ServiceSpec) -> bool:
-    steps = re.split(r"&&|[;\n]", _command(spec).strip())
+    steps = _COMMAND_SEPARATOR.split(_command(spec).strip())
     has_background_step = any(re.search("(?<!>)&", step) for step in steps)
     has_server = not _command_words(spec).isdisjoint(SERVER_WORDS)
     return not has_background_step and not has_server and bool(_WORKER_COMMAND.search(steps[-1]))
@@ -97,8 +89,13 @@ def _identifying_words(spec: ServiceSpec) -> set[str]:
 
 
 def _image_name(spec: ServiceSpec) -> str:
+    return _repository(spec).rpartition("/")[2]
+
+
+def _repository(spec: ServiceSpec) -> str:
     container = spec.task_template.container_spec or ContainerSpec()
-    return container.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+    namespace, slash, tagged_name = container.image.partition("@")[0].rpartition("/")
+    return namespace + slash + tagged_name.partition(":")[0]
 
 
 def _command(spec: ServiceSpec) -> str:

@@ -2,27 +2,22 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 
 from common.compose.errors import ComposeError
-from common.model import ContainerSpec, Node, Service, ServiceSpec, Task
-from common.specs.bind_mounts import writable_host_paths
+from common.model import Node, Service, ServiceSpec, Task
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.plans.plan import DeployRejected
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.selection.coverage import find_services_by_key
-from manager.state.kept_images import runs_data_store_image
 from manager.state.services.released_ports import has_released_ports
-from manager.state.software import run_server_commands
+from manager.state.software import is_data_store, run_same_program, run_server_commands
 from manager.state.tasks.slots import should_task_run
+from manager.state.volumes.data_directories import find_data_directories, find_data_mounts
 from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, port_key
 from manager.validation.web import have_conflicting_routes
-
-_PATHS_WITHOUT_DATA = ("/etc/", "/run/", "/var/run/", "/tmp/", "/docker-entrypoint-initdb.d/")
-_DATA_DIRECTORY = re.compile(r"^/var/lib/|data(/|$)")
 
 
 def check_no_clashes(view: StoreView, prepared: PreparedDeployment, staying: Collection[str]) -> None:
@@ -54,7 +49,7 @@ def _describe_clash(view: StoreView, other: Service, spec: ServiceSpec, *, invol
         return ""  # on a development node, stopped services of several branches take turns
     if ports := _list_contested_ports(view, spec, other):
         return f"needs port {', '.join(ports)}"
-    if not involves_job and _is_second_server(spec, other.spec):
+    if not involves_job and _is_second_server(spec, other):
         return "would start a second server on the files"
     return ""
 
@@ -79,15 +74,16 @@ def _find_publish_modes(spec: ServiceSpec) -> dict[str, str]:
     return {port_key(port): port.publish_mode for port in claimed_ports(ports)}
 
 
-def _is_second_server(new: ServiceSpec, old: ServiceSpec) -> bool:
-    """Return whether `new` is certainly a second server on a data store's files.
+def _is_second_server(new: ServiceSpec, staying: Service) -> bool:
+    """Return whether `new` is certainly a second server on the files of `staying`.
 
     A backup tool can have the same image and mounts, and a standby server can share an archive.
     """
-    if not (runs_data_store_image(new) and runs_data_store_image(old) and run_server_commands(new, old)):
-        return False
-    sources = _find_data_directories(old).keys()
-    return bool(sources) and sources <= _find_data_mounts(new).keys()
+    old = staying.spec
+    is_same_server = bool(staying.listening_ports) and run_same_program(new, old)
+    are_known_servers = is_data_store(new) and is_data_store(old) and run_server_commands(new, old)
+    sources = find_data_directories(old).keys()
+    return (is_same_server or are_known_servers) and bool(sources) and sources <= find_data_mounts(new).keys()
 
 
 def describe_shared_data(view: StoreView, prepared: PreparedDeployment, staying: Collection[str]) -> Iterator[str]:
@@ -95,9 +91,9 @@ def describe_shared_data(view: StoreView, prepared: PreparedDeployment, staying:
     deployed = find_services_by_key(view, prepared.name) if staying else {}
     for store_key in sorted(staying):
         store = deployed[store_key].spec
-        directories = _find_data_directories(store) if runs_data_store_image(store) else {}
+        directories = find_data_directories(store) if is_data_store(store) else {}
         for key, spec in prepared.services.items():
-            if directories.items() & _find_data_mounts(spec).items():
+            if directories.items() & find_data_mounts(spec).items():
                 yield (
                     f"{key} can write to the files of {store_key}, which stays: "
                     f"if both are servers, stop one with `shoal stop {store.name}`, or they can corrupt the data"
@@ -111,19 +107,3 @@ def _list_declared_jobs(specs: Mapping[str, ServiceSpec]) -> set[str]:
     return awaited.union(
         key for key, spec in specs.items() if spec.schedule or spec.mode.replicated_job or spec.mode.global_job
     )
-
-
-def _find_data_directories(store: ServiceSpec) -> dict[str, str]:
-    """Omit mounts such as /backups, if another one has a conventional path for data."""
-    mounts = _find_data_mounts(store)
-    return {source: target for source, target in mounts.items() if _DATA_DIRECTORY.search(target)} or mounts
-
-
-def _find_data_mounts(spec: ServiceSpec) -> dict[str, str]:
-    """Map each writable volume, with its subpath, and each writable host path to its path in the container."""
-    targets = {path: target for target, path in writable_host_paths(spec.task_template).items()}
-    for mount in (spec.task_template.container_spec or ContainerSpec()).mounts:
-        if mount.type == "volume" and not mount.anonymous and not mount.read_only:
-            subpath = mount.volume_options.subpath if mount.volume_options else ""
-            targets[f"{mount.source}/{subpath}"] = mount.target
-    return {source: target for source, target in targets.items() if not f"{target}/".startswith(_PATHS_WITHOUT_DATA)}

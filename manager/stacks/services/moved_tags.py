@@ -24,7 +24,7 @@ from common.one_off import ONE_OFF_LABEL
 from common.text.image_reference import DEFAULT_DOMAIN, ImageReference, parse_reference
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
-from manager.state.kept_images import runs_data_store_image
+from manager.state.software import is_data_store
 from manager.state.volumes.data_images import find_previous_images, has_service_data
 from manager.store.base import StoreView
 
@@ -88,7 +88,7 @@ def _keeps_image(view: StoreView, prepared: PreparedDeployment, spec: ServiceSpe
     deployment = prepared.deployment
     if not has_service_data(view, spec):
         return False
-    if tag.key in deployment.own_tags and not (runs_data_store_image(spec) or _is_official_image(tag.reference)):
+    if tag.key in deployment.own_tags and not (is_data_store(spec) or _is_official_image(tag.reference)):
         return False
     return not _is_pull_requested(view, prepared, spec, deployment.resolved_tags[tag.key])
 

@@ -1,10 +1,10 @@
-"""Checks that the manual prints the lists that decide the update order, and which images are kept."""
+"""Checks that the manual prints the lists that decide the update order."""
 
 from pathlib import Path
 
 import pytest
 
-from manager.state import kept_images, software
+from common.specs import known_software as software
 
 PAGE = Path(__file__).parents[3] / "docs/reference/updates.md"
 LISTS = {
@@ -21,8 +21,3 @@ LISTS = {
 def test_manual_prints_the_whole_list(name: str) -> None:
     entries = ", ".join(f"`{entry}`" for entry in sorted(LISTS[name]))
     assert f"| {name} | {entries} |" in PAGE.read_text().splitlines()
-
-
-def test_manual_prints_the_other_data_stores() -> None:
-    entries = ", ".join(f"`{entry}`" for entry in sorted(kept_images.OTHER_DATA_STORE_IMAGES))
-    assert entries in PAGE.with_name("stack-images.md").read_text()
