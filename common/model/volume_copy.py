@@ -24,6 +24,7 @@ class VolumeCopy(Spec, frozen=True, kw_only=True):
     - `restored`: a user restored it from a backup, and the node has not used it as a primary since.
     - `empty`: it has no files. Only volumes that were never placed are checked.
     - `matches_image`: it is a project volume that holds only the files of the image that was last delivered to it.
+    - `includes_inner_volumes`: it is a volume with that label (common/specs/inner_volumes.py).
     - `handed_to`: the ID of the node that received all of its data for a move, until the volume is used again.
     - `taken_at`, `logical_time`: as in VolumeState, for a replica that no primary has contacted since the daemon started.
     """
@@ -37,6 +38,7 @@ class VolumeCopy(Spec, frozen=True, kw_only=True):
     taken_at: datetime = EPOCH
     logical_time: datetime = EPOCH
     matches_image: bool = False
+    includes_inner_volumes: bool = False
 
     def belongs_to(self, lineage: str) -> bool:
         """Return whether this is data of `lineage`. Any data matches an unknown lineage, and so does data from an earlier release."""

@@ -241,6 +241,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `timeout_change`: set until the primary has accepted a shorter `failover_after`.
     - `failover_wait`: set while the primary is unreachable and the volume has not failed over. Nodes do not receive it.
     - `failover_request`: set until the volume fails over or the primary returns. Nodes do not receive it.
+    - `includes_inner_volumes`: applies whenever the volume starts empty (common/specs/inner_volumes.py). It never changes.
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
     - `tracks_lineage`: the manager adopts the lineages and epochs that nodes report. It is also set only in assignments.
     """
@@ -276,6 +277,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     backups_by_node: dict[str, datetime] = {}
     addresses: dict[str, str] = {}
     tracks_lineage: bool = False
+    includes_inner_volumes: bool = False
     timeout_change: TimeoutChange | None = None
     failover_wait: FailoverWait | None = None
     failover_request: FailoverRequest | None = None

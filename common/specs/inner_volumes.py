@@ -1,4 +1,11 @@
-"""Detects an image's VOLUME below a mount. Its data is in an anonymous volume, which the mount's replicas and backups miss."""
+"""Detects an image's VOLUME below a mount. Docker gives it an anonymous volume, which the mount's replicas and backups miss.
+
+A volume that *includes inner volumes* holds that data itself. Whether it does is a property of its data, and travels with it:
+
+1. The managers decide it for a new volume, in its placement (manager/state/volumes/inner_volumes.py).
+2. The primary labels the volume while it is still empty. Replicas keep the label, and snapshots record it as a tag.
+3. The engine follows the label for every container (worker/engine/spec/inner_volumes.py).
+"""
 
 from __future__ import annotations
 
@@ -24,12 +31,16 @@ def format_missed_path_tags(paths: Iterable[str]) -> list[str]:
     return [_TAG_PREFIX + quote(path) for path in paths]
 
 
+def parse_missed_paths(tags: Iterable[str]) -> list[str]:
+    return [unquote(tag.removeprefix(_TAG_PREFIX)) for tag in tags if tag.startswith(_TAG_PREFIX)]
+
+
 def describe_missed_paths(tags: Iterable[str]) -> str:
     """Return what a snapshot with these tags misses, to follow a subject such as "the backup". Return "" if it is complete."""
-    paths = [unquote(tag.removeprefix(_TAG_PREFIX)) for tag in tags if tag.startswith(_TAG_PREFIX)]
+    paths = parse_missed_paths(tags)
     if not paths:
         return ""
     return (
-        f"does not contain {', '.join(paths)}, which the image declares as a separate VOLUME. "
-        "To back up that data, mount a volume at that path"
+        f"is incomplete: it does not contain {', '.join(paths)}, which the image declares as a separate VOLUME. "
+        "If the service still writes there, `shoal status` names the steps that correct it"
     )

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import posixpath
+import re
 from collections.abc import Iterator
 
 from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task
+from common.model.shared import Mount
+from common.model.slot_pin import AnonymousVolume
 from common.protocol.checkup import WARNING
 from common.specs.inner_volumes import find_outer_mount
 from common.specs.volume_names import SLOT_TEMPLATE
@@ -21,13 +25,13 @@ from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.sidecar_volumes import with_sidecar_members
 from manager.state.volumes.slot_pins import (
     current_slot_pins,
+    current_volumes,
     describe_pinned_data,
-    inherited_volumes,
     is_pinnable,
     read_only_local_paths,
     written_local_paths,
 )
-from manager.state.volumes.volumes import describe_nodes, find_volume_placement, is_node_ready
+from manager.state.volumes.volumes import describe_nodes, find_volume_placement, includes_inner_volumes, is_node_ready
 from manager.store.base import StoreView
 
 
@@ -48,18 +52,34 @@ def _hidden_data_findings(view: StoreView, service: Service) -> Iterator[Finding
         return
     for pin in current_slot_pins(view, service):
         node = view.get(Node, pin.node_id)
-        for volume in inherited_volumes(service, pin.slot, node) if node else ():
+        if node is None:
+            continue
+        for inner_name, volume in current_volumes(service, node).items():
             mount = find_outer_mount(container.mounts, volume.path)
-            if mount is None:
+            if mount is None or volume.slot != pin.slot or not volume.has_data:
                 continue
             name = SLOT_TEMPLATE.sub(str(pin.slot), mount.source)
-            if protection := _describe_protection(view, name):
+            protection = _describe_protection(view, name)
+            if protection and not includes_inner_volumes(view, name):
                 text = (
                     f"service {service.spec.name} writes {volume.path} to an anonymous volume, because its image declares that "
                     f"path as a VOLUME: the {protection} of volume {name} at {mount.target} do not contain this data"
                 )
-                hint = f"mount the volume at {volume.path}, after copying any existing data out with `shoal cp`"
+                hint = _describe_correction(service, node, mount, inner_name, volume)
                 yield Finding(Kind.DATA_LOCATION, WARNING, service.spec.name, text, hint)
+
+
+def _describe_correction(service: Service, node: Node, outer: Mount, name: str, volume: AnonymousVolume) -> str:
+    """Return the steps that copy an anonymous volume to a named one, which takes its place."""
+    declared = f"{service.spec.name}-{re.sub(r'[^a-zA-Z0-9_.-]', '-', posixpath.basename(volume.path))}"
+    if template := SLOT_TEMPLATE.search(outer.source):
+        declared += f"-{template[0]}"
+    copy = SLOT_TEMPLATE.sub(str(volume.slot), declared)
+    return (
+        f"run `shoal stop {service.spec.name}`, and on node {node_name(node)} "
+        f"`shoal run --rm -v {name}:/from -v {copy}:/to busybox cp -a /from/. /to`. Then add a volume with "
+        f"`name: {declared}` and the same `x-shoal` settings, mount it at {volume.path} too, and run `shoal up`"
+    )
 
 
 def _describe_protection(view: StoreView, volume: str) -> str:

@@ -38,7 +38,14 @@ from worker.images.jobs import run_subprocess_job
 from worker.images.layout import remove_tree, translate_disk_full
 from worker.images.overlay import mounts_below
 from worker.runtime.syscalls import MNT_DETACH, UMOUNT_NOFOLLOW, open_in_root, syncfs, unmount
-from worker.volumes.base import ANONYMOUS_LABEL, FIRST_CREATED, RESTORE_ID_LABEL, VolumeInfo, check_volume_driver
+from worker.volumes.base import (
+    ANONYMOUS_LABEL,
+    FIRST_CREATED,
+    INNER_VOLUMES_LABEL,
+    RESTORE_ID_LABEL,
+    VolumeInfo,
+    check_volume_driver,
+)
 from worker.volumes.epoch_record import (
     EPOCH_FILE,
     TRANSITION_DIR,
@@ -71,6 +78,9 @@ class LocalVolumeStore:
         self._primary_epochs: Mapping[str, int] = {}
         self._established: Collection[str] = ()  # primaries whose lineage the managers have recorded
         self._deleted_lineages: dict[str, str] = {}
+        self.new_with_inner_volumes: Collection[
+            str
+        ] = ()  # the primaries that include inner volumes if they start empty
         self.being_restored: set[str] = set()
         self._populated: set[str] = set()  # volumes that were seen to contain files
         self._load_errors: dict[str, str] = {}  # volumes whose records are unreadable; their data is left untouched
@@ -130,6 +140,8 @@ class LocalVolumeStore:
         if not name:
             name = random_hex_id()
             labels.setdefault(ANONYMOUS_LABEL, "")
+        if name in self.new_with_inner_volumes:
+            labels[INNER_VOLUMES_LABEL] = ""
         _check_name(name)
         requested = validate_volume_options(options or {})
         async with self._locks[name]:
@@ -197,7 +209,9 @@ class LocalVolumeStore:
         info = self.get(name)
         previous = self._epoch_records.get(name) or VolumeEpochRecord(epoch=0)
         aside = self.choose_set_aside_name(name, self._primary_epochs.get(name) or 1)
-        inherited = {key: value for key, value in (info.labels or {}).items() if key != FIRST_CREATED}
+        inherited = {
+            key: value for key, value in (info.labels or {}).items() if key not in (FIRST_CREATED, INNER_VOLUMES_LABEL)
+        }
         restored = self._build_info(name, {}, {**inherited, **labels})
 
         try:
@@ -222,11 +236,33 @@ class LocalVolumeStore:
     def label_restored_volume(self, name: str, labels: Mapping[str, str]) -> None:
         """Give a restored volume the labels of a mount, as if that mount had created it. Volumes with labels of their own keep them."""
         info = self._volumes.get(name)
-        if info is not None and labels and (info.labels or {}).keys() - {RESTORE_ID_LABEL} == {FIRST_CREATED}:
-            info = msgspec.structs.replace(info, labels={**labels, **(info.labels or {})})
-            with translate_disk_full("the volume"):
-                write_file_atomically(self._directory / name / "volume.json", msgspec.json.encode(info))
-            self._volumes[name], self._list_cache = info, None
+        if (
+            info is not None
+            and labels
+            and (info.labels or {}).keys() - {RESTORE_ID_LABEL, INNER_VOLUMES_LABEL} == {FIRST_CREATED}
+        ):
+            self._add_labels(info, labels)
+
+    def has_inner_volumes_label(self, name: str) -> bool:
+        return name in self._volumes and INNER_VOLUMES_LABEL in (self._volumes[name].labels or {})
+
+    def includes_inner_volumes(self, name: str) -> bool:
+        """Return whether a new container keeps its image's VOLUMEs below the mount in this volume, which may not exist yet."""
+        if self.has_inner_volumes_label(name):
+            return True
+        return name in self.new_with_inner_volumes and (name not in self._volumes or self.is_empty(name))
+
+    def label_empty_volume(self, name: str) -> None:
+        """Record the managers' decision on a volume that was created before it, and is about to get its first files."""
+        if self.includes_inner_volumes(name) and not self.has_inner_volumes_label(name):
+            self._add_labels(self.get(name), {INNER_VOLUMES_LABEL: ""})
+
+    def _add_labels(self, info: VolumeInfo, labels: Mapping[str, str]) -> None:
+        info = msgspec.structs.replace(info, labels={**labels, **(info.labels or {})})
+        with translate_disk_full("the volume"):
+            write_file_atomically(self._directory / info.name / "volume.json", msgspec.json.encode(info))
+        self._volumes[info.name] = info
+        self._list_cache = None
 
     async def update_labels(self, name: str, changes: Mapping[str, str | None]) -> None:
         """Set labels, and remove those whose value is None. After an OSError, the change lasts only until the daemon exits."""

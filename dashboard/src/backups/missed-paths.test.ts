@@ -7,5 +7,5 @@ test("a missed path is reported once, with the newest snapshot that misses it", 
     { ID: "b", Volume: "db", Tags: ["misses-/pg/a%2Cb"] },
     { ID: "a", Volume: "db", Tags: ["misses-/pg/a%2Cb"] },
   ]);
-  expect(warnings).toEqual([expect.stringContaining("db up to snapshot b do not contain /pg/a,b,")]);
+  expect(warnings).toEqual([expect.stringContaining("snapshot b are incomplete: they do not contain /pg/a,b,")]);
 });

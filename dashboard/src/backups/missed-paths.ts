@@ -13,7 +13,7 @@ export function describeMissedPaths(snapshots: readonly Pick<Snapshot, "ID" | "V
       const path = decodePath(tag.slice(TAG_PREFIX.length));
       warnings.set(
         key,
-        `Backups of ${Volume} up to snapshot ${ID.slice(0, 8)} do not contain ${path}, which the image declares as a separate VOLUME. To back up that data, mount a volume at that path.`,
+        `Backups of ${Volume} up to snapshot ${ID.slice(0, 8)} are incomplete: they do not contain ${path}, which the image declares as a separate VOLUME. If the service still writes there, its status names the steps that correct it.`,
       );
     }
   }

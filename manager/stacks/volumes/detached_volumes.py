@@ -25,6 +25,7 @@ from manager.state.volumes.slot_pins import (
     has_task_started,
     with_declaring_image,
 )
+from manager.state.volumes.volumes import is_path_included
 from manager.store.base import Change, PutObject, StoreView
 
 MAX_NOTES_PER_SERVICE = 10
@@ -149,7 +150,8 @@ def _find_cause(
         return None
 
     mount = find_mount(_container(new), report.path)
-    if mount is not None and not mount.anonymous:
+    is_mounted_over = mount is not None and not mount.anonymous
+    if is_mounted_over or is_path_included(planned, _container(new), report.path, report.slot):
         return Cause.REPLACED
     if mount is None and image_paths is not None and report.path not in (path.rstrip("/") for path in image_paths):
         return Cause.UNDECLARED

@@ -27,7 +27,7 @@ from manager.stacks.volumes.failover_fix import FailoverFix
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.slot_pins import has_pinned_ports, is_pinnable, node_local_ports, written_local_paths
-from manager.state.volumes.volumes import pinned_volume_sources
+from manager.state.volumes.volumes import is_path_included, pinned_volume_sources
 from manager.store.base import StoreView
 
 
@@ -156,6 +156,7 @@ class _BlockerFinder:
 
         template = service.spec.task_template
         paths = {*map(_normalize_target, image_paths)} - _mount_targets(template)
+        paths = {path for path in paths if not is_path_included(self._view, _container(template), path)}
         paths |= {_normalize_target(mount.target) for mount in _container(template).mounts if mount.anonymous}
         for path in sorted(paths):
             fix.replace_anonymous_volume(path)

@@ -20,6 +20,7 @@ from common.model import (
     EPOCH,
     SECOND,
     Cluster,
+    ContainerSpec,
     Node,
     Service,
     ServiceSpec,
@@ -37,6 +38,7 @@ from common.model.volume_copy import VOLUME
 from common.model.volume_placement import FAILOVER_NEVER, OUTAGE_TIMEOUT_FACTOR, FailoverRequest, FailoverWait
 from common.project_paths import stack_of_project_volume
 from common.reasons import Reason
+from common.specs.inner_volumes import find_outer_mount
 from common.specs.project_mounts import is_unpinned_project_file
 from common.specs.volume_labels import (
     find_failover_labels,
@@ -50,6 +52,7 @@ from manager.state.lookup import node_name
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import retained_versions, task_spec, task_template_at_version
 from manager.state.volumes.final_syncs import has_missed_final_sync
+from manager.state.volumes.inner_volumes import should_include_inner_volumes
 from manager.state.volumes.slot_volumes import slot_volume_names
 from manager.state.volumes.volume_lineage import (
     describe_candidate_conflict,
@@ -542,6 +545,28 @@ def find_volume_placement(view: StoreView, name: str) -> VolumePlacement | None:
     return next(iter(view.find(VolumePlacement, "name", name)), None)
 
 
+def includes_inner_volumes(view: StoreView, name: str) -> bool:
+    """Return whether the volume holds the images' VOLUMEs below its mounts, or will once it is created."""
+    placement = find_volume_placement(view, name)
+    reported = [each for each in find_reported_copies(view, name) if not each.copy.empty]
+    if placement is not None:
+        current = (copy for node, copy in reported if node.id == placement.primary and copy.kind == VOLUME)
+        return next((copy.includes_inner_volumes for copy in current), placement.includes_inner_volumes)
+    if reported:
+        return {copy.includes_inner_volumes for _, copy in reported if copy.kind == VOLUME} == {True}
+
+    spec = desired_placement_spec(view, name)
+    return spec is not None and should_include_inner_volumes(view, spec, services_pinned_to_volume(view, name))
+
+
+def is_path_included(view: StoreView, container: ContainerSpec, path: str, slot: int = 1) -> bool:
+    """Return whether an image's VOLUME at `path` gets no anonymous volume, because a mounted volume includes it."""
+    mount = find_outer_mount(container.mounts, path)
+    if mount is None or not is_placeable_volume(mount):
+        return False
+    return includes_inner_volumes(view, SLOT_TEMPLATE.sub(str(slot), mount.source))
+
+
 def assign_volume_primary(view: StoreView, name: str, node_id: str) -> VolumePlacement | None:
     """Return the placement that makes `node_id` the volume's primary, or None if it already is."""
     before = find_volume_placement(view, name)
@@ -551,6 +576,7 @@ def assign_volume_primary(view: StoreView, name: str, node_id: str) -> VolumePla
             spec=desired_placement_spec(view, name) or VolumePlacementSpec(name=name),
             primary=node_id,
             epoch=next_primary_epoch(view, name, node_id, 1),
+            includes_inner_volumes=includes_inner_volumes(view, name),
         )
     if before.primary == node_id:
         return None

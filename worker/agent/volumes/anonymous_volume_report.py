@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
@@ -13,10 +12,10 @@ from worker.agent.volumes.anonymous_volumes import SLOT_LABEL, VERSION_LABEL, la
 from worker.engine.container.container import SERVICE_NAME_LABEL, Container
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL
 from worker.volumes.base import VolumeInfo
+from worker.volumes.content import has_only_directories
 from worker.volumes.local import LocalVolumeStore
 
 MAX_REPORT_SIZE = 64 << 10  # bytes; managers refuse a node whose description is too large
-MAX_EMPTY_DIRECTORIES = 32  # more count as data, because the scan runs for every heartbeat
 _ENTRY_SIZE = 40  # bytes, apart from the name and the path
 
 
@@ -67,7 +66,7 @@ class AnonymousVolumeReporter:
         """Return whether the volume has a file. Directories are not data: a mount below the volume's path creates some."""
         if name not in self._with_files and not self._volumes.is_empty(name):
             volume = self._volumes.get(name)
-            if volume.options or not _has_only_directories(volume.mountpoint):
+            if volume.options or not has_only_directories(volume.mountpoint):
                 self._with_files.add(name)
         return name in self._with_files
 
@@ -80,20 +79,6 @@ class AnonymousVolumeReporter:
 
     def _last_use(self, name: str) -> tuple[bool, float]:
         return max(map(last_run_key, self._find_writers(name)), default=(False, 0.0))
-
-
-def _has_only_directories(root: str) -> bool:
-    directories = [root]
-    try:
-        for directory in directories:
-            with os.scandir(directory) as entries:
-                for entry in entries:
-                    if not entry.is_dir(follow_symlinks=False) or len(directories) > MAX_EMPTY_DIRECTORIES:
-                        return False
-                    directories.append(entry.path)
-    except OSError:
-        return False
-    return True
 
 
 def _encoded_size(volume: AnonymousVolume) -> int:

@@ -23,6 +23,7 @@ from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.record import ContainerRecord, ContainerState, MountPoint
 from worker.engine.lifecycle.removal import destroy_container
 from worker.engine.spec import links
+from worker.engine.spec.inner_volumes import list_included_paths, without_included_volumes
 from worker.engine.spec.merge import merge_image_config
 from worker.engine.spec.mounts import (
     InheritedStorage,
@@ -130,6 +131,8 @@ def _build_record(
     completed, endpoints = links.resolve_container_links(
         completed, requested_endpoints(networking, config, completed), deps.index
     )
+    points = parse_mounts(config, completed, lambda ref: deps.index.get_referenced(ref).record.mounts)
+    points = without_included_volumes(points, requested, completed.binds or (), deps.volumes.includes_inner_volumes)
     record = ContainerRecord(
         id=id,
         name=name,
@@ -139,10 +142,7 @@ def _build_record(
         config=config,
         host=completed,
         endpoints={canonical_network_name(network, deps.networks): settings for network, settings in endpoints.items()},
-        mounts=tuple(
-            _pin_image_mount(deps, point)
-            for point in parse_mounts(config, completed, lambda ref: deps.index.get_referenced(ref).record.mounts)
-        ),
+        mounts=tuple(_pin_image_mount(deps, point) for point in points),
     )
     return record, warnings
 
@@ -166,8 +166,7 @@ async def _create_resources(deps: ContainerDeps, container: Container, image: Im
     for root, point in container.record.image_mounts.items():
         mounted = deps.images.resolve(point.source)
         await deps.images.create_writable_layer(root, mounted, bare=True, label=container.record.mount_label)
-    if any(point.type == "volume" and point.copy for point in container.record.mounts):
-        await _populate_volumes(deps, container)
+    await _populate_volumes(deps, container)
     await deps.store.mark_created(container.id)
 
 
@@ -175,6 +174,7 @@ async def _acquire_volumes(deps: ContainerDeps, container: Container) -> None:
     for point in container.record.mounts:
         if point.type == "volume":
             await _ensure_volume(deps, point)
+            deps.volumes.label_empty_volume(point.name)
             directory = await deps.volumes.acquire(point.name, container.id)
             is_project_path = PATH_KIND_LABEL in point.labels  # may be a file, which arrives before the start
             if point.subpath and point.rw and TASK_LABEL in container.labels and not is_project_path:
@@ -210,12 +210,18 @@ async def _ensure_volume(deps: ContainerDeps, point: MountPoint) -> None:
 
 
 async def _populate_volumes(deps: ContainerDeps, container: Container) -> None:
-    """Populate empty volumes with the image's files at their mount points."""
+    """Populate empty volumes with the image's files at their mount points, and likewise each VOLUME that they include."""
+    mounted = [point for point in container.record.mounts if point.type == "volume" and point.copy]
+    included = [*list_included_paths(container.record.config, container.record.mounts)]
+    if not mounted and not included:
+        return
+
     root = await deps.images.mount_rootfs(container.id)
     try:
-        for point in container.record.mounts:
-            populate = point.type == "volume" and point.copy
-            if populate and (source := _resolve_image_dir(root, point.destination)) is not None:
+        for point in (*mounted, *included):
+            if point in included:
+                await _create_subpath(Path(deps.volumes.get(point.name).mountpoint), point)
+            if (source := _resolve_image_dir(root, point.destination)) is not None:
                 await deps.volumes.populate_from_image(point.name, source, point.subpath)
     finally:
         await deps.images.unmount_rootfs(container.id)

@@ -1,24 +1,52 @@
-"""Finds the paths below a volume's mount that its backup misses (common/specs/inner_volumes.py)."""
+"""Finds the paths below a volume's mount that its backup misses, and what a restore does about them (common/specs/inner_volumes.py)."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 
-from common.specs.inner_volumes import find_outer_mount
+from common.specs.inner_volumes import describe_missed_paths, find_outer_mount, parse_missed_paths
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL
+from worker.storage.backups.snapshots import INNER_VOLUMES_TAG, BackupSnapshot
+from worker.volumes.content import has_only_directories
+from worker.volumes.local import LocalVolumeStore
 
 
-def find_missed_paths(name: str, writers: Sequence[Container]) -> list[str]:
-    """Return the paths at which the volume's current tasks, or else its last one, have a volume that only their image declares."""
+async def find_missed_paths(volumes: LocalVolumeStore, name: str, writers: Sequence[Container]) -> list[str]:
+    """Return the paths at which the volume's current tasks, or else its last one, have files in a volume that only their image declares."""
     tasks = sorted((writer for writer in writers if TASK_LABEL in writer.labels), key=lambda task: task.record.created)
     current = [task for task in tasks if task.running] or tasks[-1:]
 
-    paths = set()
+    directories = {}
     for container in current:
         for point in container.record.mounts:
             is_anonymous = point.anonymous or MOUNT_PATH_LABEL in point.labels
             outer = find_outer_mount(container.host_config.mounts, point.destination) if is_anonymous else None
-            if outer is not None and outer.source == name:
-                paths.add(point.destination)
+            if outer is not None and outer.source == name and point.name in volumes.names():
+                directories[volumes.get(point.name).mountpoint] = point.destination
+
+    paths = set()
+    for directory, path in directories.items():
+        if not await asyncio.to_thread(has_only_directories, directory):
+            paths.add(path)
     return sorted(paths)
+
+
+def describe_incomplete_snapshot(snapshot: BackupSnapshot) -> str:
+    """Return the warning for a restore of the snapshot, or "" if it misses nothing."""
+    missed = describe_missed_paths(snapshot.tags)
+    return missed and f"snapshot {snapshot.id[:8]} of volume {snapshot.volume} {missed}"
+
+
+def restores_with_inner_volumes(volumes: LocalVolumeStore, snapshot: BackupSnapshot, name: str) -> bool:
+    """Return whether the volume `name` includes inner volumes once the snapshot is restored into it.
+
+    A volume that did so continues to, unless that would hide an anonymous volume which may have what the snapshot misses.
+    """
+    if INNER_VOLUMES_TAG in snapshot.tags:
+        return True
+    missed = parse_missed_paths(snapshot.tags)
+    if any((volume.labels or {}).get(MOUNT_PATH_LABEL) in missed for volume in volumes.list()):
+        return False
+    return volumes.includes_inner_volumes(name)

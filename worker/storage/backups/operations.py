@@ -21,7 +21,11 @@ from common.specs.inner_volumes import describe_missed_paths, format_missed_path
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.peers.client import PeerClient
-from worker.storage.backups.missed_paths import find_missed_paths
+from worker.storage.backups.missed_paths import (
+    describe_incomplete_snapshot,
+    find_missed_paths,
+    restores_with_inner_volumes,
+)
 from worker.storage.backups.repository import BackupRepository, ProgressMessages, SnapshotListings, progress_message
 from worker.storage.backups.restic import ResticRunner
 from worker.storage.backups.restore_check import check_snapshots_restore
@@ -35,6 +39,7 @@ from worker.storage.backups.selection import (
 )
 from worker.storage.backups.snapshots import (
     CLUSTER_TAG_PREFIX,
+    INNER_VOLUMES_TAG,
     BackupSnapshot,
     RestorePlan,
     format_history_tags,
@@ -46,7 +51,7 @@ from worker.storage.backups.staging import BackupHooks, StagingCopies, StagingSp
 from worker.storage.backups.subprocesses import require_backup_tools
 from worker.storage.backups.targets import BackupTargetStore, generate_backup_repo_key
 from worker.storage.replication.quiesce import VolumeQuiescer
-from worker.volumes.base import FIRST_CREATED, RESTORE_ID_LABEL, original_creation_time
+from worker.volumes.base import FIRST_CREATED, INNER_VOLUMES_LABEL, RESTORE_ID_LABEL, original_creation_time
 from worker.volumes.local import LocalVolumeStore
 
 log = structlog.get_logger()
@@ -146,7 +151,9 @@ class BackupOperations:
         created_at = original_creation_time(self.volumes.get(name))
         identity = self.volumes.ensure_identity(name)
         tags = format_snapshot_tags(identity, created_at, self.backup_id)
-        tags += format_missed_path_tags(find_missed_paths(name, self.quiescer.find_writers(name)))
+        if self.volumes.has_inner_volumes_label(name):
+            tags.append(INNER_VOLUMES_TAG)
+        tags += format_missed_path_tags(await find_missed_paths(self.volumes, name, self.quiescer.find_writers(name)))
         if missed := describe_missed_paths(tags):
             yield {"warning": f"the backup of volume {name} {missed}"}
         existing: list[BackupSnapshot] = []
@@ -341,7 +348,8 @@ class BackupOperations:
         snapshot = select_backup_snapshot(await repository.list_snapshots(name), name, query, command)
 
         warning = self._describe_shortage(name, await repository.restore_size(snapshot), use_reserve=use_reserve)
-        plan = RestorePlan(**asdict(snapshot), warnings=[warning] if warning else [], may_not_fit=bool(warning))
+        warnings = [text for text in (describe_incomplete_snapshot(snapshot), warning) if text]
+        plan = RestorePlan(**asdict(snapshot), warnings=warnings, may_not_fit=bool(warning))
         try:
             RestoreSpaceGuard(self.settings.root / "volumes", None, use_reserve=use_reserve).check()
         except NoSpace as error:
@@ -404,6 +412,10 @@ class BackupOperations:
             labels, lineage, epoch = {FIRST_CREATED: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}, "", 0
         if operation:
             labels[RESTORE_ID_LABEL] = operation
+        if restores_with_inner_volumes(self.volumes, snapshot, to):
+            labels[INNER_VOLUMES_LABEL] = ""
+        if warning := describe_incomplete_snapshot(snapshot):
+            yield {"warning": warning}
         yield progress_message(to, "Restoring")
         if set_aside:
             await self.quiescer.release_volume(to)

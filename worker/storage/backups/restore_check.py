@@ -100,4 +100,4 @@ async def _check_snapshot(
         f"({content}, taken at {format_snapshot_time(snapshot)})"
     }
     if missed := describe_missed_paths(snapshot.tags):
-        yield {"warning": f"snapshot {snapshot.id[:8]} of volume {snapshot.volume} {missed}"}
+        raise ShoalError(f"the backup {missed}")

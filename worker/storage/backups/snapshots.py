@@ -9,7 +9,8 @@
     after-ID       this snapshot was taken after snapshot ID, whose time lay in the future
     point-ID-N     the timeline and number in the volume's history (worker/volumes/history.py)
     lacks-ID       snapshot ID has writes that the volume had lost, so this snapshot does not replace it
-    misses-PATH    the task had another volume at this path below the mount (common/specs/inner_volumes.py)
+    inner-volumes  the volume includes the images' VOLUMEs below its mounts
+    misses-PATH    the task had files in another volume at this path below the mount (common/specs/inner_volumes.py)
 
 A cluster's ID in these tags is its backup ID, which gets a new suffix with each recovery.
 
@@ -33,6 +34,7 @@ from worker.volumes.history import HistoryPoint, VolumeHistory
 
 CLUSTER_TAG_PREFIX = "cluster-"
 EMPTY_TAG = "empty"
+INNER_VOLUMES_TAG = "inner-volumes"
 _AFTER_TAG_PREFIX = "after-"
 _ORIGIN_TAG = re.compile(r"(?:cluster|origin)-(.+)")
 _LINEAGE_TAG = re.compile(r"lineage-([0-9a-f]{1,64})")

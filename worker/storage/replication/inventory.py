@@ -46,8 +46,11 @@ class VolumeInventory:
             return None
         record = self._volumes.epoch_records().get(name)
         matches_image = self.project_volumes.matches_image(name)
+        includes_inner = self._volumes.has_inner_volumes_label(name)
         if record is None or record.original_name:
-            return VolumeCopy(empty=self._volumes.is_empty(name), matches_image=matches_image)
+            return VolumeCopy(
+                empty=self._volumes.is_empty(name), matches_image=matches_image, includes_inner_volumes=includes_inner
+            )
         return VolumeCopy(
             lineage=record.lineage,
             epoch=record.epoch,
@@ -55,6 +58,7 @@ class VolumeInventory:
             empty=not record.epoch and self._volumes.is_empty(name),
             handed_to=record.handover.to if record.handover else "",
             matches_image=matches_image,
+            includes_inner_volumes=includes_inner,
         )
 
     def report(self) -> dict[str, list[VolumeCopy]] | None:

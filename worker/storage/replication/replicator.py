@@ -146,6 +146,7 @@ class VolumeReplicator:
         self._tasks = tasks
         self._placements = {placement.spec.name: placement for placement in placements.values()}
         own = {name: placement for name in self._placements if (placement := self._own_placement(name))}
+        self._volumes.new_with_inner_volumes = {name for name in own if own[name].includes_inner_volumes}
         self._volumes.set_primary_epochs(
             {name: placement.epoch for name, placement in own.items()},
             {name for name, placement in own.items() if placement.lineage},

@@ -131,20 +131,20 @@ async def test_one_off_command_does_not_move_a_volume_that_is_in_use(manager: Ap
 async def test_image_volume_below_a_replicated_mount_is_reported(
     manager: Api, options: dict[str, int], mounts: list[str], is_reported: bool
 ) -> None:
-    await deploy(manager, {"db": service(*mounts, on="w1")}, volumes={"rows": {"x-shoal": options}})
-    await start_tasks(manager)
+    for settings in ({}, options):  # a volume that is replicated from the start includes the VOLUME
+        await deploy(manager, {"db": service(*mounts, on="w1")}, volumes={"rows": {"x-shoal": settings}})
+        await start_tasks(manager)
     view = manager.store.view()
     (db,) = view.all(Service)
     (node,) = view.find(Node, "hostname", "w1")
-    volume = AnonymousVolume(db.id, "shop_db", 1, 1, "/pg/data", has_data=False)
-    await manager.store.commit(
-        [PutObject(replace(node, description=replace(node.description, anonymous_volumes=[volume])))]
-    )
+    volume = AnonymousVolume(db.id, "shop_db", 1, 1, "/pg/data", has_data=True)
+    description = replace(node.description, anonymous_volumes=[volume], current_anonymous_volumes={"a" * 64: volume})
+    await manager.store.commit([PutObject(replace(node, description=description))])
 
     findings = [finding.text for finding in list_findings(manager.store.view(), Kind.DATA_LOCATION)]
     warnings = (await manager.get(PINS_PATH, stack="shop"))["Warnings"]
-    assert len(findings) == len(warnings) == is_reported
-    assert all("writes /pg/data to an anonymous volume" in text for text in (*findings, *warnings))
+    for texts in (findings, warnings):
+        assert sum("writes /pg/data to an anonymous volume" in text for text in texts) == is_reported
 
 
 async def test_host_path_that_blocks_a_failover_is_reported(manager: Api) -> None:
