@@ -62,6 +62,7 @@ from manager.validation.confinement import (
 )
 from manager.validation.dashboard_domain import check_dashboard_ports_unclaimed
 from manager.validation.data_retention import has_stored_pin, with_retained_data, with_retention_label
+from manager.validation.data_store_scale import check_data_store_scale
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
 from manager.validation.inactive_settings import without_replicas_and_backups, without_scheduled_run
@@ -184,6 +185,7 @@ def admit_new_service(
     service = with_policy(service)
     if planned is None:  # the planner counts the tasks of a whole deploy
         check_task_count(view, None, service)
+        check_data_store_scale(view, None, service)
     if spec.schedule:
         return without_scheduled_run(view, reschedule_job(service, service, view.now))
     return replace(service, job_status=JobStatus(last_execution=view.now)) if has_job_mode(service) else service
@@ -211,6 +213,7 @@ def admit_service_update(
     if planned is None:
         updated = with_direct_update(service, updated)
         check_task_count(view, service, updated)
+        check_data_store_scale(view, service, updated)
     return _wake_to_verify_update(view, service, updated)
 
 

@@ -95,6 +95,7 @@ from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.admission import admit_released_claims
 from manager.validation.confinement_policy import PolicyViolation
+from manager.validation.data_store_scale import check_planned_data_store_scale
 from manager.validation.inactive_settings import describe_inactive_settings
 from manager.validation.preview_limits import check_planned_task_count
 from manager.validation.spec_warnings import describe_private_names, spec_warnings
@@ -162,6 +163,7 @@ def plan_deploy(
         planner.changes = release_restored_services(planner.planned_view, planner.changes)
     else:
         check_no_second_data_store(view, name, prepared.services)
+        check_planned_data_store_scale(view, planner.changes)
     planner.changes, maintenance_notes = carry_over_maintenance(view, planner.planned_view, name, planner.changes)
 
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))

@@ -1,14 +1,16 @@
 """Checks the volumes that a deploy shares with other stacks.
 
-Sharing is allowed, as in Docker Compose, and gets a warning. The exception is a second instance of a data store on the first one's
-files, which is what deploying a project under another name does to a volume with a fixed `name`. It is refused unless a
-user has stopped the first one, and from then on only one of them can be started at a time.
+Sharing is allowed, as in Docker Compose, and gets a warning. The exception is a second instance of a service on the first one's
+files, which is what deploying a project under another name does to a volume with a fixed `name`. Whatever the image, it is refused
+unless a user has stopped the first one, and from then on only one of them can be started at a time.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from itertools import product
 
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
@@ -53,13 +55,19 @@ def foreign_volume_warnings(view: StoreView, stack: str, services: Mapping[str, 
 
 
 def check_no_second_data_store(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> None:
-    """Raise DeployRejected if a new data store would write the files of another stack's service of the same name."""
-    new = {key: spec for key, spec in services.items() if _is_new(view, spec)}
-    _reject_second_data_stores(view, stack, new)
+    """Raise DeployRejected if a service would begin to write the files of another stack's service of the same name."""
+    errors = []
+    for key, spec in services.items():
+        deployed = _list_written_volumes(view, spec.name)
+        for mount, other in _find_namesake_writers(view, stack, key, spec):
+            if mount.source not in deployed:
+                errors.append(_describe_second_writer(view, stack, key, mount, other))
+    if errors:
+        raise DeployRejected(errors)
 
 
 def check_no_second_data_store_starts(view: StoreView, changes: Sequence[Change]) -> None:
-    """Apply the same rule to the stopped services that a transaction starts."""
+    """Apply the same rule to the stopped services that a transaction starts, unless the two have run together before."""
     started = [*_find_started_services(view, changes)]
     if not started:
         return
@@ -67,12 +75,10 @@ def check_no_second_data_store_starts(view: StoreView, changes: Sequence[Change]
     planned = view_after_changes(view, changes)
     for service in started:
         key = compose_service_key(service.spec.name, service.spec.labels)
-        _reject_second_data_stores(planned, stack_name_of(service), {key: service.spec})
-
-
-def _reject_second_data_stores(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> None:
-    if errors := [*_find_second_data_stores(view, stack, services)]:
-        raise DeployRejected(errors)
+        stack = stack_name_of(service)
+        for mount, other in _find_namesake_writers(planned, stack, key, service.spec):
+            if is_data_store(service.spec) or not _have_run_together(view, service, other):
+                raise DeployRejected([_describe_second_writer(planned, stack, key, mount, other)])
 
 
 def _find_started_services(view: StoreView, changes: Sequence[Change]) -> Iterator[Service]:
@@ -84,28 +90,35 @@ def _find_started_services(view: StoreView, changes: Sequence[Change]) -> Iterat
                 yield after
 
 
-def _find_second_data_stores(
-    view: StoreView, stack: str, services: Mapping[str, ServiceSpec]
-) -> Iterator[ComposeError]:
-    for key, spec in services.items():
-        if not (runtime_policy(spec.labels).is_deployed_with_project and is_data_store(spec)):
-            continue
-        for mount in _mounts(spec):
-            if other := _find_namesake_writer(view, stack, key, spec, mount):
-                writer = redact_if_hidden(view, other, f"service {key} of stack {stack_name_of(other)}")
-                removal = redact_if_hidden(view, other, f"that stack with `shoal down -p {stack_name_of(other)}`")
-                yield ComposeError(
-                    f"services.{key}",
-                    f"{writer} already writes to volume {mount.source}, and a second data store would corrupt it. "
-                    f"For new, empty data, give the volume another `name` in stack {stack} only, with an override file "
-                    f"or a variable. If the data belongs to stack {stack}, do that in the other stack instead, or remove "
-                    f"{removal}, without -v. To allow both writers, declare the volume with only its "
-                    "`name` and `external: true`",
-                )
+def _describe_second_writer(view: StoreView, stack: str, key: str, mount: Mount, other: Service) -> ComposeError:
+    writer = redact_if_hidden(view, other, f"service {key} of stack {stack_name_of(other)}")
+    removal = redact_if_hidden(view, other, f"that stack with `shoal down -p {stack_name_of(other)}`")
+    return ComposeError(
+        f"services.{key}",
+        f"{writer} already writes to volume {mount.source}, and a second instance could corrupt it. "
+        f"For new, empty data, give the volume another `name` in stack {stack} only, with an override file "
+        f"or a variable. If the data belongs to stack {stack}, do that in the other stack instead, or remove "
+        f"{removal}, without -v. To allow both writers, declare the volume with only its "
+        "`name` and `external: true`",
+    )
 
 
-def _is_new(view: StoreView, spec: ServiceSpec) -> bool:
-    return all(service.pending_delete for service in view.find(Service, "name", spec.name.lower()))
+def _list_written_volumes(view: StoreView, service_name: str) -> set[str]:
+    deployed = (service for service in view.find(Service, "name", service_name.lower()) if not service.pending_delete)
+    return {mount.source for service in deployed for mount in _mounts(service.spec) if not mount.read_only}
+
+
+def _have_run_together(view: StoreView, first: Service, second: Service) -> bool:
+    """Return whether the task history shows both services running at the same time."""
+    pairs = product(_list_uptimes(view, first), _list_uptimes(view, second))
+    return any(start < other_end and other_start < end for (start, end), (other_start, other_end) in pairs)
+
+
+def _list_uptimes(view: StoreView, service: Service) -> Iterator[tuple[datetime, datetime]]:
+    for task in view.find(Task, "service", service.id):
+        status = task.status
+        if status.up_since is not None:
+            yield status.up_since, status.timestamp if status.state.terminal else view.now
 
 
 def _stays_stopped(view: StoreView, service: Service) -> bool:
@@ -113,6 +126,14 @@ def _stays_stopped(view: StoreView, service: Service) -> bool:
     if not service.stopped or service.resumes_after_restore or service.import_node:
         return False
     return all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id))
+
+
+def _find_namesake_writers(view: StoreView, stack: str, key: str, spec: ServiceSpec) -> Iterator[tuple[Mount, Service]]:
+    if not runtime_policy(spec.labels).is_deployed_with_project:
+        return
+    for mount in _mounts(spec):
+        if other := _find_namesake_writer(view, stack, key, spec, mount):
+            yield mount, other
 
 
 def _find_namesake_writer(view: StoreView, stack: str, key: str, spec: ServiceSpec, mount: Mount) -> Service | None:

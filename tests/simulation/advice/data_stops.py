@@ -298,7 +298,7 @@ DATA_STOPS = [
     ),
     Stop(
         share_data_store,
-        "a second data store would corrupt it",
+        "a second instance could corrupt it",
         [
             Remedy("give the volume another", name_volume_in_this_stack, '"separate"', '"rows"'),
             Remedy("do that in the other stack", name_volume_in_the_other_stack, '"rows"'),

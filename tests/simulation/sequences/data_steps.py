@@ -114,11 +114,13 @@ class DataSteps:
         self._deploy()
 
     def do_second_stack(self) -> None:
-        """Deploy the same file under another name, and remove it. Only its second data store is refused."""
+        """Deploy the same file under another name, and remove it. A second data store is refused, also as a replica."""
         self._ensure_deployed()
         before = self._shared_objects()
         if self._file.store == "volume":
             result = self._shoal("up", "--wait", "-p", "staging", file=DataProject())
+            require(result.code and NAMED_VOLUME in result.output, "second-data-store-is-refused", result.output)
+            result = self._shoal("service", "scale", "--detach", f"{DATA_STACK}_store=2")
             require(result.code and NAMED_VOLUME in result.output, "second-data-store-is-refused", result.output)
 
         for command in (("up", "--wait"), ("down", "--volumes")):

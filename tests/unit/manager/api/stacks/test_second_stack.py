@@ -9,7 +9,7 @@ from common.compose.names import STACK_LABEL
 from common.model import Config, Network, Secret
 from manager.api.stacks.stacks import PATH as STACKS_PATH
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.deploys import GLOBAL, SHOP, deploy, project, service, workers  # noqa: F401
+from tests.unit.manager.api.deploys import GLOBAL, SHOP, deploy, project, service, start_tasks, workers  # noqa: F401
 
 STAGING = f"{STACKS_PATH}/staging"
 NAMED = {"name": "shop-data"}
@@ -102,6 +102,8 @@ def subpath(name: str) -> dict[str, Any]:
     [
         (database(), database(), NAMED),
         (database(), database(on="w2"), NAMED),
+        (database(image="unknown"), database(image="unknown"), NAMED),
+        (database(), database(image="app", command=["sidekiq"]), NAMED),
         (database(), database(image="custom", ports=["5432"]), NAMED),
         (database(), database(), {"name": "data-{{.Task.Slot}}"}),
         (database(deploy={}), database(), NAMED),
@@ -127,8 +129,6 @@ async def test_second_data_store_on_the_same_copy_is_refused(
 @pytest.mark.parametrize(
     ("first", "second", "volume"),
     [
-        (database(), database(image="busybox"), NAMED),
-        (database(), database(image="app", command=["sidekiq"]), NAMED),
         (database(), {"dump": database()["db"]}, NAMED),
         (database(), database("data:/data:ro"), NAMED),
         (database("data:/data:ro"), database(), NAMED),
@@ -142,6 +142,34 @@ async def test_other_sharing_gets_a_warning(manager: Api, first: Any, second: An
     await deploy(manager, first, volumes={"data": volume})
     notes = await deploy(manager, second, "staging", volumes={"data": volume})
     assert any("volume shop-data, which stack shop uses too" in note for note in notes)
+
+
+async def test_deployed_service_cannot_switch_to_the_other_stacks_volume(manager: Api) -> None:
+    await deploy(manager, database(image="unknown"), volumes={"data": NAMED})
+    await deploy(manager, database(image="unknown"), "staging", volumes={"data": {}})
+    _, message = await manager.expect_error("POST", STAGING, project(database(), volumes={"data": NAMED}))
+    assert "service db of stack shop already writes to volume" in message
+
+
+@pytest.mark.parametrize(("image", "is_refused"), [("app", False), ("postgres:17", True)])
+async def test_pair_that_has_run_together_starts_again(manager: Api, image: str, is_refused: bool) -> None:
+    await deploy(manager, database(image=image), volumes={"data": NAMED})
+    for volume in ({**NAMED, "external": True}, NAMED):
+        await deploy(manager, database(image=image), "staging", volumes={"data": volume})
+    await start_tasks(manager)
+    await manager.call("POST", "/shoal/v1/cluster/services/shop_db/stop")
+
+    status, _ = await manager.call("POST", "/shoal/v1/cluster/services/shop_db/start")
+    assert (status >= 400) is is_refused
+
+
+async def test_host_paths_can_be_shared(manager: Api) -> None:
+    services = {
+        "app": service("/var/run/docker.sock:/var/run/docker.sock", "/tmp:/tmp", "/etc/localtime:/etc/localtime")
+    }
+    await deploy(manager, services)
+    await deploy(manager, services, "staging")
+    assert len(await manager.get("/services")) == 2
 
 
 async def test_volume_that_is_named_after_its_service_is_not_shared(manager: Api) -> None:
