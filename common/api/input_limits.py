@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from common import limits
 from common.compose.names import (
     COMPOSE_MODE_LABEL,
+    DEFAULT_RESTART_LABEL,
     IMAGE_LABEL,
     PREVIEW_DEFAULTS_LABEL,
     RETAINS_DATA_LABEL,
@@ -21,6 +22,7 @@ from common.model.shared import EXTERNAL_LABEL, Mount
 
 _INTERNAL_LABELS = (
     COMPOSE_MODE_LABEL,
+    DEFAULT_RESTART_LABEL,
     EXTERNAL_LABEL,
     IMAGE_LABEL,
     PREVIEW_DEFAULTS_LABEL,

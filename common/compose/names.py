@@ -14,6 +14,7 @@ from common.text.suggest import did_you_mean
 
 COMPOSE_MODE_LABEL = "shoal.as-project"  # marks a service that is parsed, stopped and restarted as in Docker Compose
 RETAINS_DATA_LABEL = "shoal.retains-data"  # replaces COMPOSE_MODE_LABEL when another client deploys a service with data
+DEFAULT_RESTART_LABEL = "shoal.default-restart"  # on a `shoal up` service whose files set no restart policy
 VOLUMES_RENEWED_LABEL = "shoal.volumes-renewed"  # the service version at which anonymous volumes were last recreated
 SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or config with all stacks
 CONFINED_LABEL = "shoal.confined"  # on a container: a deploy user or a preview may have chosen its hostname

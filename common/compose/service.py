@@ -16,6 +16,7 @@ from common.compose.develop import parse_watch_rules
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys, require_compose_map, with_x_aliases
 from common.compose.names import (
+    DEFAULT_RESTART_LABEL,
     EXTENSION_KEY,
     IMAGE_LABEL,
     NO_AUTOMATIC_ROUTE_LABEL,
@@ -136,6 +137,8 @@ def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spe
         "Mode": _mode(deploy, service.get("scale"), f"{where}.deploy", "replicated-job" if schedule else "replicated"),
         "EndpointSpec": _endpoint(deploy, service, names, where),
     }
+    if _has_default_restart_policy(service, deploy):
+        spec["Labels"][DEFAULT_RESTART_LABEL] = "true"
     if schedule:
         spec["Schedule"] = schedule
     if is_web_disabled(extension.get("web")):
@@ -252,6 +255,12 @@ def _task_template(deploy: Spec, service: Spec, names: StackContext, where: str,
         options = as_labels(logging.get("options"), f"{where}.logging.options")
         template["LogDriver"] = {"Name": as_str(logging.get("driver"), f"{where}.logging.driver"), "Options": options}
     return {name: value for name, value in template.items() if value}
+
+
+def _has_default_restart_policy(service: Spec, deploy: Spec) -> bool:
+    """Return whether the policy is the one that common/composefile/compose_mode.py adds if the files set none."""
+    omits_restart = service.get("restart") in (None, "")
+    return is_compose_mode(service) and omits_restart and deploy.get("restart_policy") == {"condition": "none"}
 
 
 def _restart_policy(value: Any, restart: Any, where: str, *, awaited: bool) -> Spec:

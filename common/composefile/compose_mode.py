@@ -36,6 +36,8 @@ def apply_compose_mode(service: Entry, compose: MergedComposeFiles, where: str) 
         **deduplicate_service_lists(service, where),
         "deploy": _deploy_with_restart_policy(service, f"{where}.deploy"),
     }
+    if _declares_no_restarts(service, result["deploy"]):
+        result["restart"] = "no"  # tells the declared policy from the default, which has the same condition
     for section in ("secrets", "configs"):
         if isinstance(entries := result.get(section), list):
             result[section] = [_preserve_executable(entry, section, compose, f"{where}.{section}") for entry in entries]
@@ -110,6 +112,11 @@ def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
         comes_back = restart in (None, "") and _has_route(service, deploy, where)
         return {**deploy, "restart_policy": {"condition": "any" if comes_back else "none"}}
     return deploy
+
+
+def _declares_no_restarts(service: Entry, normalized_deploy: Entry) -> bool:
+    is_declared = (service.get("deploy") or {}).get("restart_policy") is not None
+    return is_declared and normalized_deploy["restart_policy"] == {"condition": "none"} and not service.get("restart")
 
 
 def _has_route(service: Entry, deploy: Entry, where: str) -> bool:

@@ -612,7 +612,8 @@ class Service(Object, frozen=True, kw_only=True):
     - `policy`: read it through `service_policy` (manager/state/services/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `listening_ports`: the ports on which its last working task listened.
-    - `update_gap`: like `listening_ports`, written only by manager/loops/updates/update_gaps.py.
+    - `listening_version`: the last spec version that listened, if that decides its restarts (manager/state/tasks/default_restart.py).
+    - `update_gap`: like those two, written only by manager/loops/updates/update_gaps.py.
     - `port_retries`: how often a deploy or restart has renewed its claim to its ports (manager/state/services/port_claims.py).
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/tasks/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
@@ -653,6 +654,7 @@ class Service(Object, frozen=True, kw_only=True):
     policy: ServicePolicy | None = None
     restored_ports: list[str] = []
     listening_ports: tuple[int, ...] = ()
+    listening_version: int = 0
     update_gap: UpdateGap | None = None
     port_retries: int = 0
     resumes_after_restore: bool = False

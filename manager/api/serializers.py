@@ -82,6 +82,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "synced_versions",
         "restored_ports",
         "listening_ports",
+        "listening_version",
         "update_gap",
         "port_retries",
         "policy",

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from common.auth import caller
 from common.auth.caller import DAEMON, DEPLOY, Caller
+from common.compose.names import DEFAULT_RESTART_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.sidecars import list_owner_names
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
@@ -291,6 +292,13 @@ def release_from_confinement(service: Service) -> Service:
 def with_name_scopes(service: Service, admitted: Service) -> Service:
     """Return the service with an admitted spec that only publishes other names. This is not an update, so a job does not run again."""
     return replace(service, spec=admitted.spec)
+
+
+def with_default_restart_of(service: Service, admitted: Service) -> Service:
+    """Return the service, marked like `admitted` as having or lacking a declared restart policy. This is not an update."""
+    labels = {name: value for name, value in service.spec.labels.items() if name != DEFAULT_RESTART_LABEL}
+    labels |= {name: value for name, value in admitted.spec.labels.items() if name == DEFAULT_RESTART_LABEL}
+    return service if labels == service.spec.labels else replace(service, spec=replace(service.spec, labels=labels))
 
 
 def refresh_node_policy(view: StoreView, service: Service) -> Service:

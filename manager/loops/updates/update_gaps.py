@@ -14,6 +14,7 @@ from common.model.task import MAX_HOLD_TIME
 from manager.loops.base import Requeue, TaskEvent, classify_task_change
 from manager.state.services.dependencies import is_awaited_to_complete, is_rollout_settled
 from manager.state.services.holds import is_in_update_gap, reported_ports
+from manager.state.tasks.default_restart import can_restart_by_default
 from manager.state.tasks.slots import has_job_mode
 from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
@@ -41,8 +42,9 @@ class UpdateGapLoop:
             return []
 
         ports = _find_listening_ports(view, service)
-        if ports != service.listening_ports:
-            return [PutObject(replace(service, listening_ports=ports))]
+        version = _find_listening_version(view, service)
+        if (ports, version) != (service.listening_ports, service.listening_version):
+            return [PutObject(replace(service, listening_ports=ports, listening_version=version))]
 
         gap = service.update_gap
         if not is_in_update_gap(view, service):
@@ -74,6 +76,14 @@ def _find_listening_ports(view: StoreView, service: Service) -> tuple[int, ...]:
     if task.status.network_use is None and not task.settled_at:
         return service.listening_ports  # only a task that has passed an update had the time to listen
     return reported_ports(task)
+
+
+def _find_listening_version(view: StoreView, service: Service) -> int:
+    """Return the last version that has listened after its update, if the service's restarts depend on that."""
+    if not can_restart_by_default(service.spec) or service.fallback or not is_rollout_settled(service):
+        return service.listening_version
+    task = next(tasks_in_phase(view, service, "running"), None)
+    return task.spec_version.index if task and reported_ports(task) else service.listening_version
 
 
 def _find_superseded_ports(view: StoreView, service: Service) -> tuple[int, ...]:

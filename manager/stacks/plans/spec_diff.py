@@ -14,6 +14,7 @@ from common.compose import schedule
 from common.compose.extensions import SIMPLE_FIELDS
 from common.compose.names import (
     COMPOSE_MODE_LABEL,
+    DEFAULT_RESTART_LABEL,
     IMAGE_LABEL,
     PREVIEW_DEFAULTS_LABEL,
     RETAINS_DATA_LABEL,
@@ -82,6 +83,7 @@ _HIDDEN_FIELDS = {
         f"deploy.labels.{label}"
         for label in (
             COMPOSE_MODE_LABEL,
+            DEFAULT_RESTART_LABEL,
             IMAGE_LABEL,
             PREVIEW_DEFAULTS_LABEL,
             RETAINS_DATA_LABEL,

@@ -9,7 +9,13 @@ from msgspec.structs import replace
 
 from common.auth import caller
 from common.compose.errors import ComposeError
-from common.compose.names import COMPOSE_MODE_LABEL, RETAINS_DATA_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import (
+    COMPOSE_MODE_LABEL,
+    DEFAULT_RESTART_LABEL,
+    RETAINS_DATA_LABEL,
+    STACK_LABEL,
+    VOLUMES_RENEWED_LABEL,
+)
 from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument
 from common.ids import options_fingerprint
@@ -64,7 +70,12 @@ from manager.state.tasks.specs import (
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
 from manager.store.indices import is_stopped_by_user
-from manager.validation.admission import admit_new_service, admit_service_update, with_name_scopes
+from manager.validation.admission import (
+    admit_new_service,
+    admit_service_update,
+    with_default_restart_of,
+    with_name_scopes,
+)
 from manager.validation.node_policy import with_node_policy
 from manager.validation.references import referenced_object_ids
 from manager.validation.traefik import PlannedMiddlewares
@@ -153,6 +164,7 @@ def _find_kept_service(existing: Service, updated: Service) -> Service | None:
     """Return the service to store if the deploy is not an update, because at most its markers or the scopes of its names change."""
     if _is_update_stuck(existing):
         return None
+    existing = with_default_restart_of(existing, updated)
     if _is_same_definition(existing.spec, updated.spec):
         return existing if existing.spec.labels == updated.spec.labels else updated
     if _only_name_scopes_differ(existing.spec, updated.spec):
@@ -309,7 +321,7 @@ def _diff_definitions(view: StoreView, old: ServiceSpec, new: ServiceSpec) -> li
 
 def _with_markers_of(source: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
     """Return `spec` as the same kind of service as `source`, so that the same defaults apply when they are compared."""
-    markers = (COMPOSE_MODE_LABEL, RETAINS_DATA_LABEL)
+    markers = (COMPOSE_MODE_LABEL, DEFAULT_RESTART_LABEL, RETAINS_DATA_LABEL)
     labels = {name: value for name, value in spec.labels.items() if name not in markers}
     labels |= {name: value for name, value in source.labels.items() if name in markers}
     return replace(spec, labels=labels, confined=source.confined)

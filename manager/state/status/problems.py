@@ -17,14 +17,14 @@ from common.reasons import Reason
 from common.text.image_reference import parse_reference
 from common.text.listening_ports import format_ports
 from common.web.service_routes import explicit_web_routes
-from manager.state.services.health import CONVERGING, FAILING, HEALTHY, ServiceHealth
+from manager.state.services.health import CONVERGING, FAILED, FAILING, HEALTHY, ServiceHealth
 from manager.state.services.holds import reported_ports
 from manager.state.services.policy import is_exposed
 from manager.state.status.causes import Cause, CauseKind
 from manager.state.status.recent_restarts import RecentRestarts
 from manager.state.tasks.canary import awaits_approval, is_update_paused
 from manager.state.tasks.runs import last_run_error
-from manager.state.tasks.slots import FAILURE_STATES, should_task_run
+from manager.state.tasks.slots import FAILURE_STATES, has_job_mode, restart_policy, should_task_run
 from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import StoreView
 
@@ -51,6 +51,8 @@ def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem
     if health.state not in (HEALTHY, CONVERGING):
         level = ERROR if health.state == FAILING or not health.serving else WARNING
         text = f"service {name} has {health.running} of {health.desired} tasks running: {health.reason}"
+        if _lacks_restart_policy(service, health):
+            text += "; it has no restart policy, so it stays down"
         return _with_task_remedy(ServiceProblem(TASKS, level, text), service, health)
     if health.cause == Reason.KEEPS_COMPLETING:
         level = ERROR if is_exposed(service.spec) else WARNING
@@ -66,6 +68,12 @@ def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem
     if service.spec.schedule and (error := last_run_error(service)):
         return ServiceProblem(TASKS, WARNING, f"job {name}: {error}", f"`shoal service history {name}`")
     return None
+
+
+def _lacks_restart_policy(service: Service, health: ServiceHealth) -> bool:
+    """Return whether a task has failed for good, because nothing restarts it."""
+    has_exited = health.state == FAILED and health.running < health.desired and not is_update_paused(service)
+    return has_exited and not has_job_mode(service) and restart_policy(service).condition == "none"
 
 
 def find_crash_loop_problem(

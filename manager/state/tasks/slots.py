@@ -17,6 +17,7 @@ from common.model.service import JobRun, TaskRestartPolicy
 from common.model.stop_reason import StopReason
 from common.one_off import ONE_OFF_LABEL
 from common.reasons import UNHEALTHY_REASONS, Reason
+from manager.state.tasks.default_restart import restarts_by_default
 from manager.state.tasks.stop_reasons import reason_for_ended_task
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
@@ -305,6 +306,8 @@ def may_restart(service: Service, task: Task) -> bool:
         return True  # it was lost with its node, which does not count as an exit
     policy = restart_policy(service)
     if policy.condition == "none":
+        if restarts_by_default(service, task):
+            return True
         return runtime_policy(service.spec.labels).keeps_unhealthy_tasks and task.status.reason in UNHEALTHY_REASONS
     if task.status.state == TaskState.COMPLETE and policy.condition == "on-failure":
         return False

@@ -9,7 +9,7 @@ from cli.api.errors import CliError
 from cli.compose.coerce import coerce_types
 from cli.compose.diagnostics import raise_compose_errors
 from common.compose import project
-from common.compose.names import StackContext
+from common.compose.names import DEFAULT_RESTART_LABEL, StackContext
 from common.compose.service import translate_service_spec
 from common.composefile.contents import read_secrets_and_configs
 from common.composefile.interpolate import escape_dollars, interpolate
@@ -341,6 +341,26 @@ def test_restart_policy_translation_for_stacks_and_projects(
         translated = project.translate_project("shop", normalize_project(document))
         policy = translated.services["a"]["TaskTemplate"].get("RestartPolicy", {}) if translated.services else {}
         assert expected == " ".join(map(str, policy.values())) or expected in translated.errors[0].message
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_default"),
+    [
+        ("tty: false", True),
+        ("restart: ''", True),
+        ("restart: no", False),
+        ("restart: false", False),
+        ("restart: always", False),
+        ("deploy: {restart_policy: {condition: none}}", False),
+        ("deploy: {restart_policy: {condition: 'no'}}", False),
+        ("deploy: {mode: replicated-job}", False),
+    ],
+)
+def test_only_an_omitted_restart_policy_is_marked_as_default(tmp_path: Path, lines: str, is_default: bool) -> None:
+    document = compose(tmp_path, f"services: {{a: {{image: x, {lines}}}}}")
+    document.compose_mode = True
+    labels = project.translate_project("shop", normalize_project(document)).services["a"]["Labels"]
+    assert (DEFAULT_RESTART_LABEL in labels) is is_default
 
 
 def test_project_creates_missing_bind_mount_sources(tmp_path: Path) -> None:
