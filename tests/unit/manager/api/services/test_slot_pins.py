@@ -170,9 +170,9 @@ async def test_plan_names_the_stack_that_already_mounts_a_volume(manager: Api) -
     services, volumes = {"app": service("data:/data")}, {"data": {"name": "uploads"}}
     for _ in range(2):
         assert await deploy(manager, services, "live", volumes=volumes) == []
-    plan = await manager.post(SHOP, project(services, volumes=volumes), **{"dry-run": "1"})
+    plan = await manager.post(SHOP, project({"other": services["app"]}, volumes=volumes), **{"dry-run": "1"})
     (note,) = plan["Notes"]
-    assert note.startswith("service app writes to volume uploads, which stack live uses too")
+    assert note.startswith("service other writes to volume uploads, which stack live uses too")
 
 
 async def test_service_that_an_earlier_release_stopped_starts_only_on_a_named_node(manager: Api) -> None:
