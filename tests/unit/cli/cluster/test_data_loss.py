@@ -64,7 +64,7 @@ def test_stop_for_one_node_removes_no_other(tmp_path: Path) -> None:
 
 
 def test_failed_check_removes_no_node(tmp_path: Path) -> None:
-    routes = ROUTES | {"GET /shoal/v1/cluster/node-data/w1": json_response({"message": "no leader"}, 503)}
+    routes = ROUTES | {"GET /shoal/v1/cluster/node-data/w1": json_response({"message": "no leader"}, "503 Unavailable")}
     with fake_daemon(tmp_path, routes) as daemon:
         assert run_command_line(["-H", daemon.url, "node", "rm", "w1"]) == 1
     assert all(line.startswith("GET") for line in daemon.lines)
