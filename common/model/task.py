@@ -237,3 +237,7 @@ class Task(Object, frozen=True, kw_only=True):
     request_deadlines: RequestDeadlines | None = None
     displaced: bool = False
     stop_reason: str = ""
+
+
+def has_time_for_requests(task: Task) -> bool:
+    return task.request_deadlines is not None and task.request_deadlines.requests != EPOCH

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from common.model import EPOCH, Node, Service, Task, TaskState
+from common.model.task import has_time_for_requests
 from common.version import is_older_version
 from manager.loops.base import Requeue
 from manager.scheduling.scheduler.pending import awaits_scheduling
 from manager.scheduling.scheduler.usage import NO_RESERVATION, port_keys, task_reservation
 from manager.state.cluster_version import get_node_version
 from manager.state.services.finishing import (
-    has_time_for_requests,
     is_stopping_after_replacement,
     may_keep_requests,
     plan_request_deadlines,

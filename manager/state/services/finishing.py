@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from common.compose.runtime_policy import runtime_policy
-from common.model import EPOCH, Network, Service, Task, TaskState
+from common.model import Network, Service, Task, TaskState
 from common.model.finishing import (
     OVERLAP_DELAY,
     Finishing,
@@ -28,6 +28,7 @@ from common.model.finishing import (
 )
 from common.model.service_policy import STOP_FIRST
 from common.model.stop_reason import StopReason
+from common.model.task import has_time_for_requests
 from common.web.service_routes import explicit_web_routes
 from manager.state.services.kinds import runs_to_completion
 from manager.state.services.policy import UpdateOrder, find_early_start_obstacle
@@ -46,10 +47,6 @@ _AFTER_SIGNAL = (Finishing.WORK, Finishing.WORK_WITHOUT_ROOM)
 def is_stopping_after_replacement(view: StoreView, task: Task) -> bool:
     is_running = task.status.state is TaskState.RUNNING and not is_task_stopped(view, task)
     return is_running and task.stop_reason in _REPLACEMENT_REASONS
-
-
-def has_time_for_requests(task: Task) -> bool:
-    return task.request_deadlines is not None and task.request_deadlines.requests != EPOCH
 
 
 def plan_request_deadlines(view: StoreView, service: Service, task: Task) -> RequestDeadlines | None:

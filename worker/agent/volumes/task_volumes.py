@@ -21,6 +21,7 @@ from common.compose.runtime_policy import runtime_policy
 from common.errors import Unavailable
 from common.model import EPOCH, NodeDescription, Task, TaskState, VolumePlacement, VolumeState
 from common.model.stop_reason import StopReason
+from common.model.task import has_time_for_requests
 from common.model.volume_placement import MOVE_BLOCKED
 from common.project_paths import root_volume_around
 from common.protocol import wire
@@ -122,6 +123,7 @@ class TaskVolumes:
         """Wait until no task that is being shut down writes to the container's volumes or host paths.
 
         A node receives the old task's stop and the new task together if the service was renamed, or if the node was unreachable.
+        A task that has time for its requests does not count: it starts first, so it already shares the data with its replacement.
         Raises Unavailable if the waiting task is itself shut down.
         """
         predecessors = [
@@ -129,17 +131,25 @@ class TaskVolumes:
             for other in self._find_data_writers(container)
             if other is not container and TASK_LABEL in other.labels and self._is_shutting_down(other)
         ]
-        if alive := [other for other in predecessors if other.is_alive]:
-            exited = asyncio.create_task(_wait_for_exit(alive))
-            exited.add_done_callback(lambda _: self._wake_waiters.fire(None))
-            try:
-                while not self._is_shutting_down(container):
-                    if exited.done():
-                        return
-                    await self._wake_waiters.next_occurrence()
-            finally:
-                exited.cancel()
-            raise Unavailable("the task was shut down while waiting for its predecessor to exit")
+        for predecessor in predecessors:
+            if predecessor.is_alive:
+                await self._wait_for_writer(container, predecessor)
+
+    async def _wait_for_writer(self, container: Container, writer: Container) -> None:
+        exited = asyncio.create_task(_wait_for_exit(writer))
+        exited.add_done_callback(lambda _: self._wake_waiters.fire(None))
+        try:
+            while not self._is_shutting_down(container):
+                if exited.done() or self._has_time_for_requests(writer):
+                    return
+                await self._wake_waiters.next_occurrence()
+        finally:
+            exited.cancel()
+        raise Unavailable("the task was shut down while waiting for its predecessor to exit")
+
+    def _has_time_for_requests(self, container: Container) -> bool:
+        task = self._tasks.get(container.labels[TASK_LABEL])
+        return task is not None and has_time_for_requests(task)
 
     def _find_data_writers(self, container: Container) -> Iterator[Container]:
         """Yield the containers that write to data which keeps the container's task on this node."""
@@ -305,10 +315,9 @@ class TaskVolumes:
         self._handover_errors[name] = error
 
 
-async def _wait_for_exit(containers: Iterable[Container]) -> None:
-    for container in containers:
-        async for _ in container.iter_runs():
-            pass
+async def _wait_for_exit(container: Container) -> None:
+    async for _ in container.iter_runs():
+        pass
 
 
 def _pinned_volumes(task: Task) -> set[str]:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Unavailable
 from common.model import ContainerSpec, Task, TaskSpec, TaskState, VolumePlacement, VolumePlacementSpec, VolumeState
+from common.model.finishing import RequestDeadlines
 from common.model.shared import Mount, VolumeOptions
 from common.protocol.wire import Assignments, Message, VolumeStates
 from tests.harness.serving import background_tasks
@@ -194,6 +195,26 @@ async def test_task_waits_for_its_predecessor_until_either_stops(harness: Volume
         harness.task_volumes.set_desired(replace(assigned, tasks={}))
         with pytest.raises(Unavailable, match="the task was shut down while waiting"):
             await asyncio.wait_for(waiter, 60)
+
+
+@pytest.mark.parametrize("case", ["granted", "granted later", "withdrawn"])
+async def test_task_does_not_wait_for_a_writer_that_finishes_its_requests(harness: VolumeHarness, case: str) -> None:
+    _, new = harness.containers[:] = container_of("old", "running"), container_of("new", "created")
+
+    async def assign(deadlines: RequestDeadlines | None) -> None:
+        old = replace(task(id="old"), desired_state=TaskState.SHUTDOWN, request_deadlines=deadlines)
+        tasks = {"old": old, "new": task(id="new")}
+        harness.task_volumes.set_desired(Assignments(tasks=tasks, homes={"home": make_placement()}))
+        for _ in range(10):
+            await asyncio.sleep(0)
+
+    deadlines = RequestDeadlines() if case == "withdrawn" else RequestDeadlines(requests=datetime.now(UTC))
+    await assign(None if case == "granted later" else deadlines)
+    waiter = asyncio.create_task(harness.task_volumes.wait_for_predecessor(new))
+    await asyncio.sleep(0)
+    await assign(deadlines)
+    assert waiter.done() is (case != "withdrawn")
+    waiter.cancel()
 
 
 async def test_volume_states_are_sent_in_full_and_then_incrementally(harness: VolumeHarness) -> None:
