@@ -73,7 +73,7 @@ def _to_comparable(view: StoreView, spec: ServiceSpec, last: ServiceSpec) -> Ser
     template = spec.task_template
     template = replace(
         template,
-        container_spec=_to_comparable_container(template.container_spec or ContainerSpec()),
+        container_spec=_to_comparable_container(template.container_spec or ContainerSpec(), last),
         placement=replace(template.placement or Placement(), platforms=[], pinned=None),
         networks=[NetworkAttachmentConfig(target=network.target) for network in template.networks],
         force_update=0,
@@ -90,10 +90,14 @@ def _to_comparable(view: StoreView, spec: ServiceSpec, last: ServiceSpec) -> Ser
     )
 
 
-def _to_comparable_container(container: ContainerSpec) -> ContainerSpec:
+def _to_comparable_container(container: ContainerSpec, last: ServiceSpec) -> ContainerSpec:
+    image = parse_reference(container.image)
+    if "@" not in (last.task_template.container_spec or ContainerSpec()).image:  # the planner has added the digest
+        image = image._replace(digest="")
+
     return replace(
         container,
-        image=parse_reference(container.image)._replace(digest="").with_default_tag().familiar_reference,
+        image=image.with_default_tag().familiar_reference,
         mounts=[mount for mount in container.mounts if not stack_of_project_volume(mount.source)],
         secrets=[replace(each, secret_id="") for each in container.secrets],
         configs=[replace(each, config_id="") for each in container.configs],

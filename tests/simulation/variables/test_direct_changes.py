@@ -228,6 +228,17 @@ def test_undone_changes_are_named_without_values(laptop: Checkout) -> None:
     assert "hunter2" not in output
 
 
+def test_undone_change_of_a_declared_digest_is_named(laptop: Checkout) -> None:
+    def deploy_digest(digit: str) -> str:
+        laptop.write({"compose.yaml": f"services: {{web: {{image: 'app:1@sha256:{digit * 64}'}}}}"})
+        return laptop.shoal("up --wait")
+
+    deploy_digest("1")
+    assert "undoing" not in deploy_digest("2")
+    laptop.shoal(f"service update --image app:1@sha256:{'3' * 64} shop_web")
+    assert "undoing direct changes to image" in deploy_digest("2")
+
+
 def test_change_that_the_files_adopt_is_not_named(laptop: Checkout) -> None:
     deploy(laptop)
     laptop.shoal("service update --env-add RELEASE=2 shop_web")
