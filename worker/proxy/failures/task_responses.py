@@ -30,6 +30,7 @@ class _ServerReading(NamedTuple):
 
     route: str
     task_id: str
+    is_serving: bool
     succeeded: int
     failed: int
 
@@ -52,6 +53,7 @@ class TaskResponseCounter:
         self._routes: dict[str, dict[str, str]] = {}  # by service ID and backend
         self._task_ids: Mapping[str, str] = {}  # by IP address
         self._periods: dict[str, _Period] = {}  # by service ID
+        self._last_failed_tasks: dict[str, str] = {}  # by route
 
     def set_sites(self, sites: Iterable[ProxySite], task_ids: Mapping[str, str]) -> None:
         self._task_ids = task_ids
@@ -60,18 +62,24 @@ class TaskResponseCounter:
             for pool in site.pools:
                 self._routes.setdefault(pool.service_id, {})[site.name] = site.route.host_path
 
+        routes = {route for each in self._routes.values() for route in each.values()}
+        self._last_failed_tasks = {route: id for route, id in self._last_failed_tasks.items() if route in routes}
+
         now = time.monotonic()
         self._periods = {id: period for id, period in self._periods.items() if now < period.expires_at}
 
     def observe(self, record: RequestRecord) -> None:
         """Count the request if its task failed it. A replaced process is ignored, because its successes cannot be read."""
-        period = self._periods.get(record.service_id)
-        if period is None or record.is_draining or not record.is_task_failure:
+        if record.is_draining or not record.is_task_failure:
             return
-
         route = self._routes.get(record.service_id, {}).get(record.backend)
         task_id = self._task_ids.get(record.task_address)
-        if route and task_id and time.monotonic() < period.expires_at:
+        if not (route and task_id):
+            return
+
+        self._last_failed_tasks[route] = task_id
+        period = self._periods.get(record.service_id)
+        if period and time.monotonic() < period.expires_at:
             period.failed_tasks[task_id] += 1
             period.failed_routes[route] += 1
 
@@ -91,7 +99,7 @@ class TaskResponseCounter:
         period = self._periods.get(service_id)
         self._periods[service_id] = _Period(pid, servers, now + _WATCH_TIME)
 
-        earlier = self._summarize_earlier_responses([*servers.values()])
+        earlier = self._summarize_earlier_responses([each for each in servers.values() if each.is_serving])
         if period is None or period.pid != pid or now >= period.expires_at:
             return ServiceResponses(earlier=earlier)
 
@@ -116,20 +124,26 @@ class TaskResponseCounter:
                 servers[backend, row["svname"]] = _ServerReading(
                     route=route,
                     task_id=self._task_ids.get(address, ""),
+                    is_serving=not row["status"].startswith("MAINT"),
                     succeeded=sum(int(row[column] or 0) for column in SUCCESS_COLUMNS),
                     failed=int(row["hrsp_5xx"] or 0),
                 )
         return servers
 
     def _summarize_earlier_responses(self, servers: Sequence[_ServerReading]) -> ResponseCounts:
-        """Return the recent requests of routes that had failures, and a few successes for each other route that has worked."""
+        """Return the recent requests of routes that had failures, and a few successes for each other route that has worked.
+
+        Failures are ignored if their last task no longer serves, as after a rollback: they would excuse the next bad release.
+        """
+        serving = {server.task_id for server in servers}
         balances: Counter[str] = Counter()
         for server in servers:
             balances[server.route] += server.succeeded - server.failed if server.task_id else 0
 
         summary = ResponseCounts()
         for route, balance in balances.items():
-            if recent := self._failures.count_if_failed(route):
+            recent = self._failures.count_if_failed(route)
+            if recent and self._last_failed_tasks.get(route) in serving:
                 summary += ResponseCounts(succeeded=recent.succeeded, failed=recent.failed + recent.ignored)
             elif balance > 0:
                 summary += ResponseCounts(succeeded=min(balance, _MAX_UNDATED_SUCCESSES))
