@@ -91,6 +91,12 @@ class RequestFailureMonitor:
         watched = self._watched.get(route)
         return watched.window.count(time.monotonic()) if watched and watched.window.has_failures else None
 
+    def find_ignored_source(self, route: str) -> int | None:
+        """Return the client and path whose failures the route's counts ignore."""
+        watched = self._watched.get(route)
+        sources = watched.window.count_sources() if watched else Counter()
+        return max(sources, key=sources.__getitem__, default=None)
+
     def _watch(self, route: str) -> _WatchedRoute:
         if route not in self._watched:
             self._watched[route] = _WatchedRoute(RequestWindow(time.monotonic()))

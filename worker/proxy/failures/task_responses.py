@@ -16,6 +16,7 @@ from common.errors import Unavailable
 from common.protocol.wire import ResponseCounts, ServiceResponses
 from common.text.addresses import split_address
 from worker.proxy.failures.monitor import SUCCESS_COLUMNS, RequestFailureMonitor
+from worker.proxy.failures.window import identify_source
 from worker.proxy.log_records import RequestRecord
 from worker.proxy.process import HAProxyProcesses
 from worker.proxy.runtime_api import SERVER_STATS
@@ -42,6 +43,7 @@ class _Period:
     pid: int
     servers: Mapping[tuple[str, str], _ServerReading]  # by backend and server
     expires_at: float
+    ignored_sources: Mapping[str, int | None]  # by route: a client and path that already failed before the first poll
     failed_tasks: Counter[str] = field(default_factory=Counter)
     failed_routes: Counter[str] = field(default_factory=Counter)
 
@@ -79,7 +81,9 @@ class TaskResponseCounter:
 
         self._last_failed_tasks[route] = task_id
         period = self._periods.get(record.service_id)
-        if period and time.monotonic() < period.expires_at:
+        if period is None or time.monotonic() >= period.expires_at:
+            return
+        if identify_source(record.visitor, record.path) != period.ignored_sources.get(route):
             period.failed_tasks[task_id] += 1
             period.failed_routes[route] += 1
 
@@ -97,7 +101,13 @@ class TaskResponseCounter:
         servers = await self._read_servers(pid, service_id)
         now = time.monotonic()
         period = self._periods.get(service_id)
-        self._periods[service_id] = _Period(pid, servers, now + _WATCH_TIME)
+        if period and now < period.expires_at:
+            ignored = period.ignored_sources
+        else:
+            ignored = {
+                route: self._failures.find_ignored_source(route) for route in self._routes.get(service_id, {}).values()
+            }
+        self._periods[service_id] = _Period(pid, servers, now + _WATCH_TIME, ignored)
 
         earlier = self._summarize_earlier_responses([each for each in servers.values() if each.is_serving])
         if period is None or period.pid != pid or now >= period.expires_at:

@@ -26,6 +26,10 @@ class _Interval:
     sources: Counter[int] = field(default_factory=Counter)  # failures by the hash of their client and path
 
 
+def identify_source(client: str, path: str) -> int:
+    return hash((client, path))
+
+
 class RequestWindow:
     """Call `add_failure` for each failed request, and `advance` about once per second."""
 
@@ -41,10 +45,16 @@ class RequestWindow:
     def has_failures(self) -> bool:
         return any(interval.failed for interval in (self._current, *self._intervals))
 
+    def count_sources(self) -> Counter[int]:
+        sources: Counter[int] = Counter()
+        for interval in self._intervals:
+            sources.update(interval.sources)
+        return sources
+
     def add_failure(self, now: float, client: str, path: str, cause: str, *, is_front_page: bool) -> None:
         self._current.failed += 1
         if not is_front_page:
-            self._current.sources[hash((client, path))] += 1
+            self._current.sources[identify_source(client, path)] += 1
         self._last_failure_at = now
         self._successes_since_failure = 0
         self._cause = cause
@@ -87,11 +97,7 @@ class RequestWindow:
         if not self._intervals:
             return RequestCounts()
 
-        sources: Counter[int] = Counter()
-        for interval in self._intervals:
-            sources.update(interval.sources)
-        ignored = max(sources.values(), default=0)
-
+        ignored = max(self.count_sources().values(), default=0)
         failed = sum(interval.failed for interval in self._intervals) - ignored
         redirects = sum(interval.redirects for interval in self._intervals)
         redirects_to_failures = min(redirects, REDIRECTS_PER_FAILURE * failed)

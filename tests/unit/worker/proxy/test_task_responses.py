@@ -66,3 +66,15 @@ async def test_errors_of_a_rolled_back_release_do_not_count_against_the_old_task
 
     await proxy.fail("old", "/", 2)
     assert (await proxy.poll()).earlier == ResponseCounts(failed=12)
+
+
+@pytest.mark.parametrize(("path", "expected"), [("/broken", 3), ("/", 13)])
+async def test_client_that_already_failed_on_one_path_does_not_count(
+    proxy: FakeProxy, path: str, expected: int
+) -> None:
+    await proxy.fail("old", path, 3)
+    for _ in range(2):
+        await proxy.poll()
+        await proxy.fail("new", path, 10)
+        await proxy.fail("new", "/cart", 3)
+    assert (await proxy.poll()).tasks["new"].failed == expected
