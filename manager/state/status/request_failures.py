@@ -11,7 +11,6 @@ from common.responses.status import BrokenRouteJson
 from common.web.failing_requests import ERROR_LOG_NAME
 from common.web.service_routes import explicit_web_routes
 from manager.state.lookup import summarize_names
-from manager.state.progress_lookup import find_service_stack
 from manager.state.status.problems import ServiceProblem
 from manager.state.tasks.slots import desired_replicas
 from manager.store.base import StoreView
@@ -36,16 +35,13 @@ def suspecting_nodes(view: StoreView, route: str = "") -> Iterator[Node]:
 
 
 def is_checking_requests(view: StoreView, service: Service) -> bool:
-    """Return whether the verdict may be about to change: requests have just begun to fail, or a later deploy may fix them."""
-    for failure in service.request_failures.values():
-        stack = find_service_stack(view, service)
-        if stack and stack.current_revision.at > failure.since:
-            return True
+    """Return whether the verdict may be about to change: requests have just begun to fail, or may be recovering after a deploy."""
+    if service.request_failures:
+        return True
 
     return any(
         view.now - node.description.suspected_routes[route] < _DECISION_TIME
         for route in judged_routes(service)
-        if route not in service.request_failures
         for node in suspecting_nodes(view, route)
     )
 

@@ -40,3 +40,23 @@ def test_only_the_deploy_that_breaks_a_route_fails(laptop: Checkout, command: st
     assert "most requests have failed" in laptop.shoal(command)
     publish("app:3")
     assert "most requests have failed" in laptop.shoal(command)
+
+
+def test_route_that_recovers_just_after_the_deploy_does_not_fail_it(laptop: Checkout) -> None:
+    def deploy(image: str) -> str:
+        laptop.write({"compose.yaml": f"services: {{web: {{image: '{image}', x-shoal: {{web: 'shop.internal:80'}}}}}}"})
+        return laptop.shoal("up --wait")
+
+    def break_route_for_ten_seconds() -> None:
+        (web,) = world.view.find(Service, "name", "shop_web")
+        failure = web.request_failures.get("shop.internal")
+        if failure is None and len(world.running_tasks) > 1:
+            failure = RequestFailure(since=world.view.now, failed=50, total=50)
+            world.commit(PutObject(replace(web, request_failures={"shop.internal": failure})))
+        elif failure and (world.view.now - failure.since).total_seconds() > 10:
+            world.commit(PutObject(replace(web, request_failures={})))
+
+    world = laptop.cluster.world
+    deploy("app:1")
+    world.node_agents.append(break_route_for_ten_seconds)
+    assert "waiting up to 20s for them to recover" in deploy("app:2")
