@@ -308,6 +308,8 @@ class Revision(Spec, frozen=True, kw_only=True):
 
     `project_deploys`: see manager/stacks/checkouts/project_deploys.py. Versions before 0.9.0 do not record them.
 
+    `adopted_routes` has the addresses of directly added routes that it declared for the same service, by compose key.
+
     `pruned_builds` lists the digests of its images that `shoal system prune --old-builds` has deleted.
 
     `progress` has a record for each service, by compose key, from which `status` and `error` follow (manager/state/stacks/progress.py). The
@@ -338,6 +340,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     published_names: dict[str, list[str]] = {}
     pruned_builds: list[str] = []
     project_deploys: list[ProjectDeploy] = []
+    adopted_routes: dict[str, list[str]] = {}
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):

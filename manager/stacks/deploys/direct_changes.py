@@ -6,7 +6,7 @@ This is a three-way merge of what the last deploy declared, what runs now, and w
 2. A rollback also keeps a count that was raised above both declarations.
 3. A count cannot stay if the new definition allows only one task.
 4. A route that the last deploy did not declare stays, unless a deployed service declares its address. It follows the declared
-   routes to another port, and the stack's secrets and configs to their new content.
+   routes to another port, and the stack's secrets and configs to their new content. A rollback to before its declaration keeps it.
 5. A renamed service inherits both.
 6. If no revision has the service, nothing counts as declared, so the merge can only keep too much.
 
@@ -16,7 +16,7 @@ group rewrites their routes.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
 from typing import NamedTuple
@@ -30,12 +30,13 @@ from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.compose.sidecars import list_group_owner_names
 from common.errors import InvalidArgument
-from common.model import Config, Secret, Service, ServiceSpec, WebRoute
+from common.model import Config, Revision, Secret, Service, ServiceSpec, Stack, WebRoute
 from common.web.service_routes import explicit_web_routes
 from manager.stacks.deploys.declarations import Declaration, find_last_declarations, list_own_routes, read_declaration
 from manager.stacks.deploys.undone_changes import list_undone_changes
 from manager.stacks.plans.plan import format_service_note
 from manager.stacks.plans.translate import PreparedDeployment
+from manager.stacks.revisions import find_stack
 from manager.stacks.services.renames import find_renames, stack_services_by_id
 from manager.state.lookup import summarize_names
 from manager.state.previews.previews import find_group_of_stack
@@ -57,6 +58,7 @@ class MergedServices(NamedTuple):
     specs: dict[str, ServiceSpec]
     released: dict[str, ServiceSpec]
     notes: list[str]
+    adopted_routes: dict[str, list[str]]
 
 
 def merge_direct_changes(
@@ -64,24 +66,29 @@ def merge_direct_changes(
     prepared: PreparedDeployment,
     vault: Vault,
     live_specs: Mapping[str, ServiceSpec],
-    *,
-    is_rollback: bool,
+    restored: Revision | None,
 ) -> MergedServices:
     """Merge the running services into the deployed ones. Those in `live_specs` already have all their direct changes."""
     specs = {**prepared.services, **live_specs}
-    merged = MergedServices(specs, {}, [])
+    merged = MergedServices(specs, {}, [], {})
     keys = [key for key, spec in specs.items() if key not in live_specs and _keeps_direct_changes(view, spec)]
     if not keys or prepared.translated.errors or find_group_of_stack(view, prepared.name):
         return merged
 
-    merge = _Merge(view, prepared._replace(services={**specs}), vault, is_rollback=is_rollback)
+    merge = _Merge(view, prepared._replace(services={**specs}), vault, restored)
     for key in keys:
         if service := merge.predecessors.get(key):
             specs[key] = merge.merge_service(key, service)
     for service in merge.others:
         if (spec := merge.release_routes(service)) != service.spec:
             merged.released[service.id] = spec
-    return merged._replace(notes=merge.notes)
+    return merged._replace(notes=merge.notes, adopted_routes=merge.adopted_routes)
+
+
+def record_adopted_routes(stack: Stack, adopted_routes: dict[str, list[str]]) -> Stack:
+    *earlier, current = stack.revisions
+    current = replace(current, adopted_routes=current.adopted_routes | adopted_routes)
+    return replace(stack, revisions=[*earlier, current])
 
 
 def _keeps_direct_changes(view: StoreView, spec: ServiceSpec) -> bool:
@@ -91,11 +98,12 @@ def _keeps_direct_changes(view: StoreView, spec: ServiceSpec) -> bool:
 class _Merge:
     """`predecessors` has the running service for each deployed key. `others` are those that stay, but are not deployed."""
 
-    def __init__(self, view: StoreView, prepared: PreparedDeployment, vault: Vault, *, is_rollback: bool) -> None:
+    def __init__(self, view: StoreView, prepared: PreparedDeployment, vault: Vault, restored: Revision | None) -> None:
         self._view = view
         self._prepared = prepared
-        self._is_rollback = is_rollback
+        self._restored = restored
         self.notes: list[str] = []
+        self.adopted_routes: dict[str, list[str]] = {}
 
         running = stack_services_by_id(view, prepared.name)
         keys = {spec.name.lower(): key for key, spec in prepared.services.items()}
@@ -162,7 +170,7 @@ class _Merge:
 
         is_undeclared = not last.has_count and not new.has_count
         is_raised = count > max(last.replicas, new.replicas)
-        if not (is_raised and (is_undeclared or self._is_rollback)):
+        if not (is_raised and (is_undeclared or self._restored)):
             if reason := _explain_count_change(last, count, new):
                 self._note(key, f"scaling from {count} to {new.replicas}, because {reason}")
             return spec
@@ -174,7 +182,11 @@ class _Merge:
         return with_replica_count(spec, count)
 
     def _merge_routes(self, key: str, last: ServiceSpec, live: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
-        kept = self._select_unclaimed(key, _list_direct_routes(last, live))
+        direct = _list_direct_routes(last, live, self._find_routes_adopted_since_target(key))
+        if adopted := [route.host_path for route in direct if key in self._claims.get(route.host_path, ())]:
+            self.adopted_routes[key] = adopted
+
+        kept = self._select_unclaimed(key, direct)
         if not kept:
             return spec
         names = [route.host_path for route in kept]
@@ -186,6 +198,14 @@ class _Merge:
         if order.keys() == {route.host_path for route in routes}:  # another order would count as an update
             routes.sort(key=lambda route: order[route.host_path])
         return replace(spec, web=routes)
+
+    def _find_routes_adopted_since_target(self, key: str) -> set[str]:
+        """Return the addresses that were direct routes until a revision that this rollback undoes declared them."""
+        stack = find_stack(self._view, self._prepared.name)
+        if self._restored is None or stack is None:
+            return set()
+        undone = (revision for revision in stack.revisions if revision.number > self._restored.number)
+        return {address for revision in undone for address in revision.adopted_routes.get(key, ())}
 
     def _adapt_routes(
         self, key: str, routes: list[WebRoute], live: ServiceSpec, spec: ServiceSpec, moves: PortMoves
@@ -264,8 +284,8 @@ class _Merge:
         return not all(can_share_address(sharing_key, other) for other in self._claims.get(address, {}).values())
 
 
-def _list_direct_routes(last: ServiceSpec, live: ServiceSpec) -> list[WebRoute]:
-    declared = {route.host_path for route in list_own_routes(last)}
+def _list_direct_routes(last: ServiceSpec, live: ServiceSpec, adopted: Collection[str] = ()) -> list[WebRoute]:
+    declared = {route.host_path for route in list_own_routes(last)} - {*adopted}
     return [route for route in list_own_routes(live) if route.host_path not in declared]
 
 

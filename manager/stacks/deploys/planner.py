@@ -23,7 +23,7 @@ from manager.loops.tasks.reaper import service_removal_changes
 from manager.stacks.checkouts.project_deploys import record_project_deploy
 from manager.stacks.checkouts.project_directories import record_project_directory
 from manager.stacks.checkouts.unfetched_files import record_unfetched_files
-from manager.stacks.deploys.direct_changes import merge_direct_changes
+from manager.stacks.deploys.direct_changes import merge_direct_changes, record_adopted_routes
 from manager.stacks.deploys.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.deploys.mounted_files import find_file_object, plan_mounted_file, with_file_id
 from manager.stacks.deploys.partial_deploy import (
@@ -137,7 +137,7 @@ def plan_deploy(
         check_preview_conflicts(view, prepared)
     check_no_clashes(view, prepared, staying.undeclared)
     prepared = apply_moved_tag_policy(view, prepared)
-    merged = merge_direct_changes(view, prepared, vault, live_specs, is_rollback=bool(restored))
+    merged = merge_direct_changes(view, prepared, vault, live_specs, restored)
     prepared = prepared._replace(services=merged.specs)
     prepared = nest_project_volumes(view, prepared, is_rollback=bool(restored))
     if is_from_history:
@@ -179,6 +179,7 @@ def plan_deploy(
         planner.planned_view, before, revised, requested, staying.others, vault, is_from_history=is_from_history
     )
     revised = record_project_deploy(view, revised, requested, restored, is_from_history=is_from_history)
+    revised = record_adopted_routes(revised, merged.adopted_routes)
     revised = record_unfetched_files(view, revised, requested.unfetched_files)
     revised = start_progress(planner.planned_view, before, revised, planner.steps, {*skipped, *skipped_jobs})
     delivering = () if keeps_release else prepared.services.values()

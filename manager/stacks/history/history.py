@@ -90,6 +90,7 @@ def _fields_json(revision: Revision, *, with_project: bool) -> RevisionJson:
         published_names={},
         pruned_builds=[],
         project_deploys=[],
+        adopted_routes={},
         error="",
         progress=progress,
     )

@@ -140,6 +140,17 @@ def test_declared_route_belongs_to_the_files_from_then_on(laptop: Checkout) -> N
     assert routes(laptop) == {"shop": 80}
 
 
+def test_rollback_keeps_a_direct_route_that_the_undone_release_declared(laptop: Checkout) -> None:
+    deploy(laptop)
+    laptop.shoal(ADD_CUSTOMER)
+    deploy(laptop, "2", web=f"{SHOP}, {CUSTOMER}, http://new.internal:80")
+    laptop.shoal("up --wait")
+
+    laptop.shoal("rollback --yes")
+    assert routes(laptop) == {"shop": 80, "customer": 80}
+    assert "keeping routes" in deploy(laptop, "3")
+
+
 @pytest.mark.parametrize("command", ["up --wait", "up --wait api"])
 def test_another_service_takes_over_a_direct_route(laptop: Checkout, command: str) -> None:
     deploy(laptop)
