@@ -41,6 +41,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
             "web",
             "dashboard_domain",
             "places_all_volumes",
+            "places_only_declared_volumes",
             "shared_paths",
             "backup_plan",
             "volume_restores",

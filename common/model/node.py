@@ -401,6 +401,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `data_path_encryption`, `default_ipv6`: overlay networks inherit these (manager/state/network_defaults.py).
     - `ingress_fallback_subnets`: used if the nodes route all of `default_addr_pool`. Empty if the user has chosen that pool.
     - `places_all_volumes`: volumes of all services get placements, not only those deployed by `shoal up`.
+    - `places_only_declared_volumes`: a user has turned off the pins of manager/state/volumes/default_pins.py.
     - `shared_paths`: the host directories that have the same content on all nodes, and therefore pin no task.
     - `auto_rebalance`: tasks are rebalanced when a node becomes available.
     - `auto_rebalance_stateless`: the same, but only for tasks that move unnoticed. `cluster create` enables this.
@@ -445,6 +446,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     network_keys: int = 0
     opens_api_port: bool = False
     places_all_volumes: bool = field(name="Homes", default=False)
+    places_only_declared_volumes: bool = False
     shared_paths: list[str] = []
     auto_rebalance: bool = field(name="Rebalances", default=False)
     auto_rebalance_stateless: bool = False

@@ -626,6 +626,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
     - `unpublished`: nodes get none of its ports and routes, because the import can still be reverted.
     - `synced_versions`: the spec versions whose tasks received files from a remote `watch` (manager/api/stacks/synced_files.py).
+    - `pins_first_slot`: a Swarm service that was created with one replica, since 0.9.0 (manager/state/volumes/default_pins.py).
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
@@ -670,5 +671,6 @@ class Service(Object, frozen=True, kw_only=True):
     uncopied_volumes: tuple[str, ...] = ()
     unpublished: bool = False
     synced_versions: list[int] = []
+    pins_first_slot: bool = False
     updated_by: str = ""
     pending_delete: bool = False

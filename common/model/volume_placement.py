@@ -45,6 +45,7 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     - `pause`: whether writing containers are frozen for the final pass of a replication.
     - `pre_copy`, `post_copy`: hooks that run before and after each sync and backup, each only in the tasks that declare it.
     - `reprovision`: whether a task starts with an empty volume after the failover timeout if there is no replica.
+    - `is_default`: no service has declared that it stays with the volume (manager/state/volumes/default_pins.py).
     """
 
     name: Plain[str] = ""
@@ -56,6 +57,7 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     reprovision: Plain[bool] = msgspec.field(name="Anew", default=False)
     backup: Plain[BackupSchedule | None] = None
     every: Plain[int] = 0
+    is_default: Plain[bool] = False
 
     @property
     def has_manual_failover(self) -> bool:

@@ -170,10 +170,7 @@ def check_stranded_volumes(view: StoreView) -> Iterator[Finding]:
     for service in select_for_cluster_status(view, view.all(Service)):
         for task, name, node in find_stranded_volumes(view, service):
             text = f"{service.spec.name}.{task.slot} is running without its data: volume {name} is still on node {node_name(node)}"
-            hint = (
-                f"move it back with `docker service update --constraint-add node.id=={node.id} "
-                f"{service.spec.name}`; to keep tasks with their data, run `shoal swarm update --volumes pinned`"
-            )
+            hint = f"move it back with `docker service update --constraint-add node.id=={node.id} {service.spec.name}`"
             yield Finding(Kind.STRANDED_VOLUME, WARNING, service.spec.name, text, hint)
 
 

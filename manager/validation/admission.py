@@ -52,6 +52,7 @@ from manager.state.tasks.specs import (
     task_template_at_version,
     uses_ingress,
 )
+from manager.state.volumes.default_pins import should_pin_first_slot
 from manager.state.volumes.volumes import single_writer_volume
 from manager.store.base import StoreView
 from manager.validation.confinement import (
@@ -183,7 +184,7 @@ def admit_new_service(
 ) -> Service:
     spec = _admit_spec(view, requested, None, caller.current_caller(), planned, origin)
     service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
-    service = with_policy(service)
+    service = with_policy(replace(service, pins_first_slot=should_pin_first_slot(spec)))
     if planned is None:  # the planner counts the tasks of a whole deploy
         check_task_count(view, None, service)
         check_data_store_scale(view, None, service)

@@ -50,10 +50,12 @@ def _mounts_placed_volume(view: StoreView, spec: ServiceSpec, identity: Caller) 
     """Return whether a new service of a stack needs the label to reach a volume that has a primary, as after `shoal down`."""
     if STACK_LABEL not in spec.labels:
         return False
-    sources = {*pinned_volume_sources(view, with_retention_label(spec))} - {*pinned_volume_sources(view, spec)}
+    retaining = Service(id="", spec=with_retention_label(spec))
+    sources = {*pinned_volume_sources(view, retaining)} - {*pinned_volume_sources(view, Service(id="", spec=spec))}
     for source in sources:
         for name in volumes_for_mount_source(view, source):
             placement = find_volume_placement(view, name)
-            if placement and not placement.pending_removal and caller_owns_name(view, identity, name):
+            is_declared = placement is not None and not placement.pending_removal and not placement.spec.is_default
+            if is_declared and caller_owns_name(view, identity, name):
                 return True
     return False

@@ -65,7 +65,7 @@ class MoveVolumeRequest(EngineSpec, frozen=True, kw_only=True):
 
 
 class VolumeSettingsRequest(EngineSpec, frozen=True, kw_only=True):
-    """Cluster volume settings. With `places_all_volumes`, volumes get a primary node even if not deployed by `shoal up`."""
+    """Cluster volume settings. `places_all_volumes` pins every service to its volumes, or else only those that declare it."""
 
     places_all_volumes: bool = msgspec.field(name="Homes")
 
@@ -100,9 +100,9 @@ class VolumesApi(Endpoints):
 
         def change(view: StoreView) -> tuple[Sequence[Change], None]:
             cluster = next(iter(view.all(Cluster)))
-            return [
-                PutObject(replace(cluster, places_all_volumes=body.places_all_volumes))
-            ] if cluster.places_all_volumes != body.places_all_volumes else [], None
+            pins_all = body.places_all_volumes
+            updated = replace(cluster, places_all_volumes=pins_all, places_only_declared_volumes=not pins_all)
+            return [PutObject(updated)] if updated != cluster else [], None
 
         return await self._commit_and_respond(change)
 

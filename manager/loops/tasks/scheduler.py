@@ -33,6 +33,7 @@ from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_re
 from manager.state.tasks.sidecars import is_in_sidecar_group, with_template
 from manager.state.tasks.slots import FAILURE_STATES, PENDING_MESSAGE
 from manager.state.tasks.specs import task_spec
+from manager.state.volumes.default_pins import may_pin_first_slot
 from manager.state.volumes.sidecar_volumes import locate_member_volumes
 from manager.state.volumes.volumes import (
     assign_volume_primary,
@@ -146,7 +147,8 @@ def _split_by_slot(view: StoreView, groups: Iterable[Iterator[Task]]) -> Iterato
         spec = task_spec(view, first)
         group = chain((first,), tasks)
         service = view.get(Service, first.service_id)
-        if (spec and has_per_slot_volumes(spec)) or (service and has_slot_affinity(view, service)):
+        has_pins = service is not None and (may_pin_first_slot(service) or has_slot_affinity(view, service))
+        if has_pins or (spec and has_per_slot_volumes(spec)):
             yield from map(iter, zip(group))
         else:
             yield group

@@ -8,6 +8,7 @@ from common.model import Node, Service, Task, TaskState
 from manager.loops.updates.rollout import SlotUpdateProgress
 from manager.state.services.disruption import find_unhealthy_sibling_task, is_confirmed_healthy, is_running_healthy
 from manager.state.tasks.slots import can_keep_tasks, is_task_stopped, should_task_run
+from manager.state.volumes.default_pins import may_pin_first_slot
 from manager.state.volumes.volumes import awaits_volume_move, has_per_slot_volumes, slot_has_volume_data
 from manager.store.base import ObjectChange, StoreView
 
@@ -34,7 +35,7 @@ def startable_tasks(view: StoreView, service: Service, tasks: Iterable[Task]) ->
 
 def has_ordered_slots(service: Service) -> bool:
     """Return whether scaling down removes the highest-numbered slots first."""
-    return service.spec.one_by_one or has_per_slot_volumes(service.spec.task_template)
+    return service.spec.one_by_one or has_per_slot_volumes(service.spec.task_template) or may_pin_first_slot(service)
 
 
 def removable_slots(view: StoreView, service: Service, slots: Slots, surplus: Collection[int]) -> list[int]:

@@ -77,6 +77,7 @@ from manager.state.volumes.volumes import (
     nodes_with_volume,
     pinned_volume_names,
     services_pinned_to_volume,
+    task_follows_volume,
     task_mounts_volume,
 )
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
@@ -483,7 +484,11 @@ def _tasks_on_cut_off_nodes(view: StoreView, placement: VolumePlacement) -> Iter
     name = placement.spec.name
     for service, _ in services_pinned_to_volume(view, name):
         for task in view.find(Task, "service", service.id):
-            if task.node_id in cut_off and not is_task_stopped(view, task) and task_mounts_volume(view, task, name):
+            if (
+                task.node_id in cut_off
+                and not is_task_stopped(view, task)
+                and task_follows_volume(view, service, task, name)
+            ):
                 yield task
 
 
@@ -521,5 +526,5 @@ def _tasks_to_stop(view: StoreView, placement: VolumePlacement) -> Iterator[Task
                 and task.node_id == placement.primary
                 and find_unhealthy_sibling_task(view, service, task.slot) is None
             )
-            if should_task_run(task) and (is_former or must_stop) and task_mounts_volume(view, task, name):
+            if should_task_run(task) and (is_former or must_stop) and task_follows_volume(view, service, task, name):
                 yield task

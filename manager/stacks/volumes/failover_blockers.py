@@ -91,7 +91,7 @@ def _find_blocked_neighbors(
     view: StoreView, services: Sequence[Service], blocked: Sequence[BlockedService]
 ) -> Iterator[BlockedService]:
     """Yield the services that shared volumes keep on the node of a blocked service. An idle reader keeps none there."""
-    volumes = {service.spec.name: pinned_volume_sources(view, service.spec) for service in services}
+    volumes = {service.spec.name: pinned_volume_sources(view, service) for service in services}
     users: dict[str, list[Service]] = {}
     for service in services:
         for volume in volumes[service.spec.name]:
@@ -133,7 +133,7 @@ class _BlockerFinder:
         yield from self._check_placement(service)
 
     def _check_named_volumes(self, service: Service, fix: FailoverFix) -> Iterator[_Blocker]:
-        for source in pinned_volume_sources(self._view, service.spec):
+        for source in pinned_volume_sources(self._view, service):
             name = SLOT_TEMPLATE.sub("1", source)
             if "{{" not in name and not self._declares_failover(name):
                 fix.replicate_volume(source)
@@ -194,7 +194,7 @@ class _BlockerFinder:
         if placement and placement.constraints and self._matches_one_of_several_nodes(placement.constraints):
             yield _Blocker("only one node meets its constraints", "Widen or remove `deploy.placement.constraints`")
 
-        if has_pinned_ports(spec) and not pinned_volume_sources(self._view, spec):  # a port follows a volume
+        if has_pinned_ports(spec) and not pinned_volume_sources(self._view, service):  # a port follows a volume
             for port in node_local_ports(spec):
                 mapping = f"{port.published_port}:{port.target_port}/{port.protocol}"
                 yield _Blocker(

@@ -170,7 +170,7 @@ def _is_same_copy(view: StoreView, spec: ServiceSpec, mount: Mount, other: Servi
 
     own_nodes = _eligible_nodes(view, spec)
     other_nodes = {*find_task_nodes(view, (other,))}
-    can_volume_move = mount.source in pinned_volume_sources(view, other.spec)
+    can_volume_move = mount.source in pinned_volume_sources(view, other)
     if can_volume_move or not other_nodes:
         other_nodes |= _eligible_nodes(view, other.spec)
     if own_nodes.isdisjoint(other_nodes):

@@ -139,4 +139,4 @@ def _group_services(view: StoreView, group: str) -> Iterator[Service]:
 def _can_run_anywhere(view: StoreView, service: Service) -> bool:
     if is_pinnable(service.spec) and written_local_paths(view, service.spec.task_template):
         return False
-    return not pinned_volume_sources(view, service.spec)
+    return not pinned_volume_sources(view, service)

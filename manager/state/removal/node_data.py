@@ -33,8 +33,8 @@ from manager.state.volumes.volume_lineage import find_replica_states, find_repor
 from manager.state.volumes.volume_losses import record_primary_removal
 from manager.state.volumes.volumes import (
     assign_volume_primary,
-    desired_placement_spec,
     find_volume_placement,
+    services_pinned_to_volume,
 )
 from manager.store.base import Change, PutObject, StoreView
 
@@ -117,7 +117,11 @@ def _place_unused_volumes(view: StoreView, node: Node) -> Iterator[VolumePlaceme
     Such a volume, as after a restore, has no placement in which its loss could be recorded.
     """
     for name in node.description.volumes or ():
-        if find_volume_placement(view, name) or not desired_placement_spec(view, name) or is_reproducible(view, name):
+        if (
+            find_volume_placement(view, name)
+            or not any(services_pinned_to_volume(view, name))
+            or is_reproducible(view, name)
+        ):
             continue
         copies = [reported for reported in find_reported_copies(view, name) if not reported.copy.empty]
         if [reported.node.id for reported in copies] != [node.id]:

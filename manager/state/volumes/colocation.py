@@ -15,7 +15,7 @@ A soft link joins services of one stack that work better on one node. It is a pr
   containers of its own node, so it links all services that the file does not spread over nodes.
 
 Global services and those that are being removed have no links. A service that does not retain data has only those of the volumes
-that opt in to placement. Groups are never stored, so they follow their data through moves and failovers.
+that pin it. Groups are never stored, so they follow their data through moves and failovers.
 manager/scheduling/scheduler/pins.py decides on which node a group runs.
 """
 
@@ -181,7 +181,7 @@ class _GroupSearch:
     def _linking_volumes(self, service: Service, slot: str) -> Iterator[str]:
         if Link.VOLUME not in self._links:
             return
-        for source in pinned_volume_sources(self._view, service.spec):
+        for source in pinned_volume_sources(self._view, service):
             if not SLOT_TEMPLATE.search(source):
                 yield source
             elif Link.SLOT_VOLUME in self._links:

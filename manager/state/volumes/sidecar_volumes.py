@@ -20,7 +20,7 @@ def locate_member_volumes(view: StoreView, service: Service) -> dict[str, frozen
     """Return the `nodes_with_volume` for each existing volume of the other members."""
     locations: dict[str, frozenset[str]] = {}
     for member in list_other_members(view, service):
-        names = [name for name in pinned_volume_sources(view, member.spec) if "{{" not in name]
+        names = [name for name in pinned_volume_sources(view, member) if "{{" not in name]
         for task in list_live_tasks(view, member):
             names += pinned_volume_names(view, member, task, member.spec.task_template)
         locations |= {name: ids for name in names if (ids := nodes_with_volume(view, name, member.id))}

@@ -51,6 +51,7 @@ from common.specs.volume_placement import has_volume_affinity, is_global, is_pla
 from manager.state.lookup import node_name
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import retained_versions, task_spec, task_template_at_version
+from manager.state.volumes.default_pins import FIRST_SLOT, is_pinned_by_default
 from manager.state.volumes.final_syncs import has_missed_final_sync
 from manager.state.volumes.inner_volumes import should_include_inner_volumes
 from manager.state.volumes.slot_volumes import slot_volume_names
@@ -73,7 +74,7 @@ VOLUME_REPORT_PERIOD = timedelta(seconds=30)  # in which a connected node report
 def pinned_volume_names(view: StoreView, service: Service, task: Task, spec: TaskSpec) -> list[str]:
     """Return the names of the task's volumes that pin it to a primary node."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
-    named = _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service.spec, mount)))
+    named = _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service, mount, task.slot)))
     return [*named, *slot_volume_names(view, service.id, task.slot)]
 
 
@@ -82,7 +83,7 @@ def shared_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     container, replicated = spec.task_template.container_spec, spec.mode.replicated
     count = spec.autoscale.max if spec.autoscale else (replicated.replicas or 0) if replicated else 0
     mounts = single_writer_mounts(spec.mode, container.mounts if container and count > 1 else ())
-    for name in dict.fromkeys(m.source for m in mounts if "{{" not in m.source and _is_pinned(view, spec, m)):
+    for name in dict.fromkeys(m.source for m in mounts if "{{" not in m.source and _declares_pin(view, spec, m)):
         yield (
             f"{'up to ' if spec.autoscale else ''}{count} tasks write to volume {name} concurrently on its node, which corrupts most "
             f"databases. To give each task its own volume, set the volume's name to {name}-{{{{.Task.Slot}}}}"
@@ -93,7 +94,7 @@ def single_writer_volume(view: StoreView, service: Service) -> str:
     """Return a pinned volume that the tasks write to, or "". If there is one, old and new tasks must not overlap."""
     container = service.spec.task_template.container_spec
     mounts = single_writer_mounts(service.spec.mode, container.mounts if container else ())
-    return next((mount.source for mount in mounts if _is_pinned(view, service.spec, mount)), "")
+    return next((mount.source for mount in mounts if _declares_pin(view, service.spec, mount)), "")
 
 
 def local_volume_names(task: Task, spec: TaskSpec) -> list[str]:
@@ -111,6 +112,13 @@ def task_mounts_volume(view: StoreView, task: Task, name: str) -> bool:
         return True
     spec = task_spec(view, task)
     return spec is not None and name in _resolve_names(task, filter(is_placeable_volume, _matching_mounts(spec, name)))
+
+
+def task_follows_volume(view: StoreView, service: Service, task: Task, name: str) -> bool:
+    """Return whether a task of one of the `services_pinned_to_volume` mounts the primary's volume, and not one of its own node."""
+    if service.pins_first_slot and (spec := task_spec(view, task)):
+        return name in pinned_volume_names(view, service, task, spec)
+    return task_mounts_volume(view, task, name)
 
 
 def service_mounts_volume(service: Service, name: str) -> bool:
@@ -147,8 +155,13 @@ def has_per_slot_volumes(spec: TaskSpec) -> bool:
     )
 
 
-def _is_pinned(view: StoreView, spec: ServiceSpec, mount: Mount) -> bool:
-    """Return whether the mount pins tasks to a node. Plain Swarm services opt in through volume labels or the cluster setting."""
+def _is_pinned(view: StoreView, service: Service, mount: Mount, slot: int = FIRST_SLOT) -> bool:
+    """Return whether the mount pins the slot's tasks to a node."""
+    return _declares_pin(view, service.spec, mount) or is_pinned_by_default(view, service, mount, slot)
+
+
+def _declares_pin(view: StoreView, spec: ServiceSpec, mount: Mount) -> bool:
+    """Return whether the mount pins all tasks to a node. Plain Swarm services opt in through volume labels or the cluster setting."""
     if is_unpinned_project_file(mount):
         return not is_global(spec.mode) and _has_application_data(view, mount.source)
     if not has_volume_affinity(spec.mode, mount):
@@ -185,7 +198,7 @@ def services_pinned_to_volume(view: StoreView, name: str) -> Iterator[tuple[Serv
     services = {service.id: service for key in (name, TEMPLATE_KEY) for service in view.find(Service, "volume", key)}
     for service in sorted(services.values(), key=lambda service: service.spec.name):
         for mount in _matching_mounts(service.spec.task_template, name):
-            if not service.pending_delete and _is_pinned(view, service.spec, mount):
+            if not service.pending_delete and _is_pinned(view, service, mount):
                 yield service, mount
 
 
@@ -212,11 +225,11 @@ def placed_volume_names(service: Service) -> list[str]:
     return [m.source for m in mounts if has_volume_affinity(service.spec.mode, m) and "{{" not in m.source]
 
 
-def pinned_volume_sources(view: StoreView, spec: ServiceSpec) -> list[str]:
+def pinned_volume_sources(view: StoreView, service: Service) -> list[str]:
     """Return the sources of the mounts that pin the service's tasks. They may contain templates."""
-    container = spec.task_template.container_spec
+    container = service.spec.task_template.container_spec
     mounts = container.mounts if container else ()
-    return [mount.source for mount in mounts if _is_pinned(view, spec, mount)]
+    return [mount.source for mount in mounts if _is_pinned(view, service, mount)]
 
 
 def find_volume_owner(view: StoreView, name: str) -> AnonymousVolume | None:
@@ -251,11 +264,12 @@ def volumes_for_mount_source(view: StoreView, source: str) -> set[str]:
 
 
 def desired_placement_spec(view: StoreView, name: str) -> VolumePlacementSpec | None:
-    """Merge the placement specs of all services that mount the volume, or return None. The first service wins a conflict.
+    """Merge the placement specs that the volume's services declare, or return None. The first service wins a conflict.
 
     A project path follows the replicated volumes of its services by default, because they could not fail over without it.
     """
-    users = [*services_pinned_to_volume(view, name)]
+    pinned = services_pinned_to_volume(view, name)
+    users = [(service, mount) for service, mount in pinned if _declares_pin(view, service.spec, mount)]
     if not users or find_volume_owner(view, name):
         return None
 
@@ -571,9 +585,10 @@ def assign_volume_primary(view: StoreView, name: str, node_id: str) -> VolumePla
     """Return the placement that makes `node_id` the volume's primary, or None if it already is."""
     before = find_volume_placement(view, name)
     if before is None:
+        undeclared = VolumePlacementSpec(name=name, is_default=any(services_pinned_to_volume(view, name)))
         return VolumePlacement(
             id=random_object_id(),
-            spec=desired_placement_spec(view, name) or VolumePlacementSpec(name=name),
+            spec=desired_placement_spec(view, name) or undeclared,
             primary=node_id,
             epoch=next_primary_epoch(view, name, node_id, 1),
             includes_inner_volumes=includes_inner_volumes(view, name),
@@ -612,7 +627,7 @@ def _has_task_using_volume(view: StoreView, node: Node, name: str) -> bool:
             return True  # its service was renamed before the node had reported the volume
         matching = _matching_mounts(spec, name) if spec else ()
         if service and name in _resolve_names(
-            task, (mount for mount in matching if _is_pinned(view, service.spec, mount))
+            task, (mount for mount in matching if _is_pinned(view, service, mount, task.slot))
         ):
             return True
     return False

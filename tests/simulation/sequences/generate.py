@@ -153,6 +153,7 @@ def generate_data_steps(seed: int, length: int) -> list[str]:
             "stopped-store": 0.3,
             f"scheduled-release {'migrate' if storage == 'plain' else 'server'}": 0.3,
             f"lose-node {'plain' if storage == 'plain' else 'scheduled'}": 0.5,
+            "lose-node swarm": 0.2,
             f"second-project {random.choice(('stop', 'restart', 'rm -fsv', 'down -v'))}": 0.7,
             f"finished-job {random.choice(('inactive', 'orphan'))} {random.choice(('start', 'restart'))}": 0.7,
             f"unselected-removal {random.choice(('down', 'rm -fs'))}": 0.7,

@@ -17,6 +17,8 @@ from tests.simulation.sequences.virtual import VirtualCluster
 
 _STACK = "ledger"
 _VOLUME = f"{_STACK}_data"
+_UP = ("up", "--wait")
+_STACK_DEPLOY = ("stack", "deploy", "--detach=false", "-c", "compose.yaml", _STACK)
 _SETTLE_TIME = 30  # seconds
 
 
@@ -25,11 +27,12 @@ class RemovalSteps:
         self._target = target
 
     def do_lose_node(self, protection: str) -> None:
-        """Lose the node of a volume that is "scheduled" for backups, or "plain"."""
+        """Lose the node of a volume that is "scheduled" for backups, "plain", or that of a "swarm" service."""
         is_scheduled = protection == "scheduled"
+        deploy = _STACK_DEPLOY if protection == "swarm" else _UP
         with TemporaryDirectory(dir="/dev/shm") as name:
             directory = Path(name)
-            node = self._deploy_on_new_node(directory, is_scheduled=is_scheduled)
+            node = self._deploy_on_new_node(directory, deploy, is_scheduled=is_scheduled)
             self._target.world.disconnect(node, 20)
             refusal = self._target.run_command(directory, ("node", "rm", node), None)
             require(refusal.is_stop and _VOLUME in refusal.output, "removal-of-only-copy-stops", refusal.output)
@@ -42,7 +45,7 @@ class RemovalSteps:
             self._run(directory, "down", "--volumes")
             self._target.wait(_SETTLE_TIME)
 
-    def _deploy_on_new_node(self, directory: Path, *, is_scheduled: bool) -> str:
+    def _deploy_on_new_node(self, directory: Path, deploy: tuple[str, ...], *, is_scheduled: bool) -> str:
         service = {
             "image": f"{REPOSITORY}:0",
             "environment": {"APP": f"{_STACK}|worker|||||"},
@@ -57,7 +60,7 @@ class RemovalSteps:
         id = f"lost{world.new_id()}"
         self._set_availability(directory, "pause")
         world.add_node(id)
-        self._run(directory, "up", "--wait")
+        self._run(directory, *deploy)
         self._set_availability(directory, "active")
 
         node = world.view.get(Node, id)  # the other simulated nodes report no lineages
@@ -70,7 +73,7 @@ class RemovalSteps:
             self._run(directory, "node", "update", "--availability", availability, node)
 
     def _follow_advice(self, directory: Path) -> None:
-        for command in (("up", "--wait"), ("status",), ("stack", "ps", "--no-trunc", _STACK)):
+        for command in (_UP, ("status",), ("stack", "ps", "--no-trunc", _STACK)):
             output = self._target.run_command(directory, command, None).output
             advice = re.search(r"`shoal (volume choose [^`]+)`", output)
             require(advice, "wait-is-explained", f"{command}: {output}")

@@ -263,7 +263,7 @@ SEQUENCES = {
     "canary of an unmigrated release": f"edit canary yes; edit replicas 2; {FAILED_MIGRATION}; {FAILED_MIGRATION}",
     "drain of a slow starter": f"up; edit fault web-slow; up; {DRAIN_ALL}",
     "rollback to an unhealthy task": "edit canary yes; edit fault web-unhealthy; detach; edit env next; up",
-    "removal of a volume's node": "data-up; lose-node scheduled; lose-node plain; lose-node scheduled; data-up",
+    "removal of a volume's node": "data-up; lose-node scheduled; lose-node plain; lose-node swarm; data-up",
     "scheduled job in a failed release": "scheduled-release migrate; scheduled-release server",
     "restore": "up; backup; wait 5; interrupt KILL 0.2 restore",
     "rollback after an interrupted rerun": "edit depends no; up; twice 0.2; rollback",

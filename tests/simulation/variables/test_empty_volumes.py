@@ -218,7 +218,7 @@ def test_command_that_does_not_create_the_new_volume_passes(shop: Checkout, comm
 
 
 def test_removal_of_two_nodes_counts_neither_as_a_copy(laptop: Checkout) -> None:
-    laptop.shoal("service create -d --name db --mount source=data,target=/data db")
+    laptop.shoal("service create -d --name db --replicas 2 --mount source=data,target=/data db")
     world = laptop.cluster.world
     nodes = [*world.view.all(Node)][-2:]
     for node in nodes:
@@ -231,7 +231,7 @@ def test_removal_of_two_nodes_counts_neither_as_a_copy(laptop: Checkout) -> None
 
 
 def test_ambiguous_name_does_not_hide_the_loss_of_another_node(laptop: Checkout) -> None:
-    laptop.shoal("service create -d --name db --mount source=data,target=/data db")
+    laptop.shoal("service create -d --name db --replicas 2 --mount source=data,target=/data db")
     world = laptop.cluster.world
     *twins, holder = world.view.all(Node)
     world.commit(PutObject(replace(holder, description=replace(holder.description, volumes=["data"]))))

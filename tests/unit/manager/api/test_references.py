@@ -244,7 +244,7 @@ async def test_node_removal_names_the_abandoned_data_and_records_the_loss(manage
     assert [text.split()[1] for text in plan["Warnings"]] == ["data", "plain", "shop_db"]
     assert await manager.call("DELETE", "/nodes/w1") == (200, {"Warnings": plan["Warnings"]})
     losses = {p.spec.name: [loss.cause for loss in p.losses] for p in manager.store.view().all(VolumePlacement)}
-    assert losses == {"data": ["node w1 was removed"], "cache": []}
+    assert losses == {"data": ["node w1 was removed"], "plain": ["node w1 was removed"], "cache": []}
 
 
 @pytest.mark.parametrize("has_quorum", [True, False])
