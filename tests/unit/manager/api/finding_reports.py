@@ -9,8 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, Receiver, ReceiverSpec, Task, TaskState, TaskStatus, VolumePlacement
-from common.model.volume_placement import VolumePlacementSpec
+from common.model import Node, Receiver, ReceiverSpec, Task, TaskState, TaskStatus
 from common.protocol import wire
 from common.protocol.checkup import CLUSTER_CHECKUP_PATH
 from manager.api.data_path.findings import DATA_PATH
@@ -58,9 +57,8 @@ async def healthy_shop(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     first = shop.only(Node, status__state="ready", status__addr="", description__hostname="first")
     second = changed(Node(id=SECOND_NODE), status__state="ready", description__hostname=SECOND_NODE)
     nodes = [changed(node, description__failed_checks=[]) for node in (first, second)]
-    volume = VolumePlacement(id="v", spec=VolumePlacementSpec(name="shop_data"), primary=NODE)
     receiver = Receiver(id="ops", spec=ReceiverSpec(name="ops", after=0))
-    await manager.store.commit([PutObject(each) for each in (*nodes, volume, receiver)])
+    await manager.store.commit([PutObject(each) for each in (*nodes, receiver)])
 
 
 @asynccontextmanager
