@@ -168,3 +168,15 @@ def test_service_keeps_the_settings_of_a_volume_whose_stack_is_down(laptop: Chec
     laptop.cluster.wait(SETTLE_TIME)
     create(laptop)
     assert find_volume_placement(laptop.cluster.world.view, "shop_data").spec.copies == 1
+
+
+def test_down_with_volumes_ends_the_wait_for_a_removed_node(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {db: {image: db, volumes: ['data:/data']}}\nvolumes: {data: {}}"})
+    laptop.shoal("up --wait")
+    laptop.shoal(f"node rm --yes {lose_first_slot(laptop)}")
+    assert "shoal volume choose shop_data" in laptop.shoal("up --wait --wait-timeout 5", code=1)
+
+    laptop.shoal("down -v")
+    laptop.cluster.wait(SETTLE_TIME)
+    laptop.shoal("up --wait")
+    assert find_nodes(laptop).keys() == {1}
