@@ -30,7 +30,7 @@ from manager.state.vault import Vault
 from manager.state.volumes.repin import move_pin
 from manager.state.volumes.slot_pins import all_pins, describe_pin_reasons
 from manager.state.volumes.volume_lineage import choose_volume_data
-from manager.state.volumes.volume_losses import record_volume_loss
+from manager.state.volumes.volume_losses import record_primary_removal, record_volume_loss
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 LOSS_CAUSE = "all nodes were lost"
@@ -129,7 +129,7 @@ def _reassign_volume(
     elif placement.spec.name in recovered.recreated_volumes:
         placement = replace(placement, lineage="")
     elif not placement.spec.reprovision:
-        placement = record_volume_loss(view, placement, LOSS_CAUSE)
+        placement = record_primary_removal(view, placement, LOSS_CAUSE)
     return replace(placement, replicas=[], states={}, move_target="", revert_to="", closed=False, unverified=False)
 
 
