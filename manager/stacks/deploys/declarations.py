@@ -50,7 +50,7 @@ def find_last_declarations(
         if key in find_running_revision(stack, service).project.get("services", {}):
             ids[key] = service.id
 
-    declarations = {}
+    declarations: dict[str, Declaration] = {}
     with suppress(ShoalError):  # a revision that this release cannot read must not block the deploy that replaces it
         for deployment in find_running_deployments(view, stack, ids, vault):
             if deployment.only:
