@@ -46,6 +46,7 @@ SPEC_WRITERS = {
     "state/tasks/specs.py": "apply_service_spec, for the pipeline",
     "state/services/stable_version.py": "with_stable_version, for the pipeline",
     "stacks/deploys/planner.py": "changes a scratch view that is never committed",
+    "stacks/deploys/direct_changes.py": "builds a service to check, which is never committed",
     "validation/confinement.py": "builds a service to check, which is never committed",
     "validation/slot_pins.py": "builds a service to check, which is never committed",
     "validation/sidecars.py": "builds a service to check, which is never committed",
