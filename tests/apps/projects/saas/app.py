@@ -37,10 +37,15 @@ def fail_if_defective():
 
 @app.get("/")
 def show_records():
+    return {"release": RELEASE, "long": records.hgetall("long")}
+
+
+@app.delete("/short")
+def take_waiting_times():
+    queued = records.hgetall("queued")
+    records.delete("queued")
     started = records.hgetall("started")
-    now = time.time()
-    waits = [float(started.get(name, now)) - float(at) for name, at in records.hgetall("queued").items()]
-    return {"release": RELEASE, "waits": waits, "long": records.hgetall("long")}
+    return [float(started.get(name, time.time())) - float(at) for name, at in queued.items()]
 
 
 @app.post("/short/<name>")
