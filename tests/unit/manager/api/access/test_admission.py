@@ -48,6 +48,7 @@ SPEC_WRITERS = {
     "stacks/deploys/planner.py": "changes a scratch view that is never committed",
     "stacks/deploys/direct_changes.py": "builds a service to check, which is never committed",
     "validation/confinement.py": "builds a service to check, which is never committed",
+    "validation/data_retention.py": "builds a service to check, which is never committed",
     "validation/slot_pins.py": "builds a service to check, which is never committed",
     "validation/sidecars.py": "builds a service to check, which is never committed",
     "state/tasks/sidecars.py": "builds a service with an earlier template, which is never committed",
