@@ -48,6 +48,7 @@ from worker.storage.fencing.deadlines import (
 )
 from worker.storage.fencing.guard import FencingWatchdog
 from worker.storage.fencing.held_promises import HeldPromises
+from worker.storage.fencing.offer_file import OfferFile
 from worker.storage.fencing.peer_lease_server import (
     GrantedPromise,
     NoFailoverPromiseRequest,
@@ -267,6 +268,8 @@ class Worker(Host):
         self.is_old_release = False  # it then never accepts a timeout or an offer, and releases no promise
         self.misses_welcome = False  # a manager then receives its Hello, but no session begins
         self.disk_fails_until = 0.0  # it is stalled or full
+        self._lease_directory = world.directory / f"{name}.lease"  # it survives a reboot, as if it were on a disk
+        self._boot_count = 0
         self.lease_clock = VolumeLeaseClock()
         self.placements = world.states[0].assigned_placements
         self._watchdog_volumes = self._volumes  # those whose deadlines the watchdog has
@@ -281,7 +284,7 @@ class Worker(Host):
         self._fresh_after = self.clock()
         self._last_heartbeat_at = 0.0
         self._release_requested_at = 0.0
-        self.held_promises = HeldPromises(self.clock)
+        self.held_promises = HeldPromises(self.clock, OfferFile(self._lease_directory, f"boot {self._boot_count}"))
         self._lease_requested_at = dict.fromkeys(VOLUMES, 0.0)
         self._last_contact_at = self.world.now
         self._accepted_changes: Mapping[str, datetime] = {}
@@ -298,6 +301,7 @@ class Worker(Host):
     def reboot(self) -> None:
         """Restart the host. Its clock starts again near 0, and only the placements and the promises survive."""
         self._clock_offset += 1 - self.clock()
+        self._boot_count += 1
         self.writer = None
         self.lease_clock = VolumeLeaseClock()
         if self.promises.file.exists():

@@ -13,6 +13,7 @@ from tests.simulation.fencing_faults import FaultInjector, about, seconds_until_
 from tests.simulation.fencing_world import SHORT_TIMEOUTS, VOLUMES
 from tests.simulation.sole_manager_world import Server, SoleManagerWorld
 from worker.storage.fencing.held_promises import HeldPromises, PromiseReleaseResponse
+from worker.storage.fencing.offer_file import OfferFile
 from worker.storage.fencing.peer_lease_server import VolumePeerLeaseServer
 
 pytestmark = pytest.mark.long
@@ -31,6 +32,7 @@ class ServerFaultInjector(FaultInjector):
             *(self.stall_disk, self.fill_disk, self.kill_daemon, self.kill_manager, self.change_manager_count),
             *(self.cut_link, self.heal, self.heal, self.hold_messages, self.hang, self.freeze),
             *(self.force_failover, self.force_failover, self.change_timeouts),
+            self.restart_primary_daemon,
         )
         self.rng.choice(faults)()
 
@@ -61,6 +63,11 @@ class ServerFaultInjector(FaultInjector):
             server.start()
             if server.name == "b":
                 self.world.restart_manager()
+
+    def restart_primary_daemon(self) -> None:
+        server = self.world.server(self.world.states[-1].placement.primary)
+        if not server.is_off and server.name != "b":
+            server.start()
 
     def kill_manager(self) -> None:
         self.world.restart_manager(after=self._duration())
@@ -153,6 +160,24 @@ def test_primary_keeps_writing_through_the_managers_outage(disturb, nodes: str, 
     assert seconds_of_writing(world, 300) >= 300
     assert not world.failovers
     assert not world.server("b").promises.promise_durations()
+
+
+def test_primary_keeps_writing_if_its_daemon_restarts_during_the_managers_reboot(tmp_path: Path) -> None:
+    world = start_world(tmp_path)
+    reboot_manager(world, 200)
+    for _ in range(5):
+        assert seconds_of_writing(world, 50) >= 50
+        world.server("a").start()
+    assert not world.failovers
+    assert not world.server("b").promises.promise_durations()
+
+
+def test_restart_of_the_primarys_daemon_does_not_extend_the_promise(tmp_path: Path) -> None:
+    world = start_world(tmp_path)
+    reboot_manager(world, FOREVER)
+    run(world, 100)
+    world.server("a").start()
+    assert seconds_of_writing(world, 900) == about(OUTAGE_TIMEOUT - TIMEOUT - 100)
 
 
 def test_primary_is_fenced_if_the_manager_does_not_boot(tmp_path: Path) -> None:
@@ -353,6 +378,18 @@ def cut_off_after_the_release(world: SoleManagerWorld) -> None:
     cut_off_primary(world)
 
 
+def restart_daemon_after_the_release(world: SoleManagerWorld) -> None:
+    cut_off_after_the_release(world)
+    world.server("a").start()
+
+
+def restart_daemon_after_a_session_with_the_restored_manager(world: SoleManagerWorld) -> None:
+    reboot_from_snapshot(world)
+    run(world, 30)
+    cut_off_primary(world)
+    world.server("a").start()
+
+
 def release_before_the_manager_is_up(world: SoleManagerWorld) -> None:
     reboot_manager(world, 2 * TIMEOUT)
     wait_for_boot(world, "b")
@@ -411,8 +448,8 @@ def _release_unconditionally(held, node_id, names, *args, release=HeldPromises.r
     return PromiseReleaseResponse(dict.fromkeys(names, 0))
 
 
-def _forget_previous_daemon(held, clock, init=HeldPromises.__init__):
-    init(held, clock)
+def _forget_previous_daemon(held, *args, init=HeldPromises.__init__):
+    init(held, *args)
     held._created_at = 0.0
 
 
@@ -439,6 +476,14 @@ INJECTED_BUGS: dict[str, tuple[tuple[object, str, object], Callable[[SoleManager
         reboot_and_stay_cut_off,
     ),
     "a released offer is still used": ((HeldPromises, "release", _release_but_keep_offers), cut_off_after_the_release),
+    "a released offer returns with the next daemon": (
+        (OfferFile, "delete", lambda _: None),
+        restart_daemon_after_the_release,
+    ),
+    "an offer that a session has ended returns with the next daemon": (
+        (OfferFile, "delete", lambda _: None),
+        restart_daemon_after_a_session_with_the_restored_manager,
+    ),
     "a release ignores the current lease": (
         (HeldPromises, "release", _release_unconditionally),
         release_before_the_manager_is_up,

@@ -217,6 +217,7 @@ import worker.storage.backups.snapshots
 import worker.storage.backups.timing
 import worker.storage.fencing.deadline_file
 import worker.storage.fencing.held_promises
+import worker.storage.fencing.offer_file
 import worker.storage.fencing.peer_lease_server
 import worker.storage.recovery.journal
 import worker.storage.replication.manifest
@@ -441,6 +442,7 @@ FILES: dict[str, Any] = {
     "replica metadata file": worker.storage.replication.replica_store.ReplicaMetadata,
     "replica file list entry": worker.storage.replication.manifest.FileManifestEntry,
     "granted leases file": worker.storage.fencing.peer_lease_server.StoredNoFailoverPromises,
+    "offered promises file": worker.storage.fencing.offer_file.StoredOffers,
     "suspension marker file": worker.engine.lifecycle.freezer.Suspension,
     "fencing deadline file": worker.storage.fencing.deadline_file.FencingDeadline,
     "recovery journal file": worker.storage.recovery.journal.RecoveryJournal,

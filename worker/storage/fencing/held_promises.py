@@ -1,8 +1,9 @@
-"""Tracks the promises on which a primary relies, so that it can give them up safely. This module has no I/O.
+"""Tracks the promises on which a primary relies, so that it can give them up safely.
 
 A promise is either requested by the primary or offered by a replica's node (promise_offers.py). An offered promise never extends
 a lease by itself. It only stands in for that node's response to each renewal, so no lease ends later than one failover timeout from
-now, and a daemon that restarts can safely forget it.
+now. Offers survive a restart of the daemon (offer_file.py). Forgetting one is safe, but finding one that was given up is not, so it
+is deleted from the file before any other node can learn that it has ended.
 
 A node whose disk is restored forgets its offers, and never asks for their release. Each new session therefore ends all offers, and
 until then the manager waits as long as an offer can last (manager/loops/volumes/failover_decision.py).
@@ -11,6 +12,7 @@ until then the manager waits as long as an offer can last (manager/loops/volumes
 from __future__ import annotations
 
 import math
+import threading
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
@@ -19,6 +21,7 @@ import msgspec
 from common.errors import Conflict
 from common.ids import random_object_id
 from common.model import SECOND, VolumePlacement
+from worker.storage.fencing.offer_file import HeldOffer, OfferFile
 
 
 class OfferTicket(msgspec.Struct, frozen=True):
@@ -57,12 +60,6 @@ class PromiseReleaseResponse(msgspec.Struct, frozen=True):
     seconds: dict[str, float]
 
 
-class _Offer(NamedTuple):
-    epoch: int
-    issued_at: float
-    expires_at: float
-
-
 class _Renewals(NamedTuple):
     """Holds the start of a volume's last renewal, and the latest time until which any of its renewals needs the promises."""
 
@@ -76,11 +73,13 @@ def list_promising_nodes(placement: VolumePlacement) -> list[str]:
 
 
 class HeldPromises:
-    def __init__(self, clock: Callable[[], float]) -> None:
+    def __init__(self, clock: Callable[[], float], file: OfferFile) -> None:
         self._clock = clock
+        self._file = file
+        self._lock = threading.Lock()  # for changes to the offers and their file
         self._instance = random_object_id()
         self._created_at = clock()
-        self._offers: dict[tuple[str, str], _Offer] = {}  # by node ID and volume name
+        self._offers = {(offer.node_id, offer.name): offer for offer in file.load()}
         self._session_began_at = 0.0
         self._released_at: dict[str, float] = {}  # by node ID
         self._renewals: dict[str, _Renewals] = {}  # by volume name
@@ -89,19 +88,26 @@ class HeldPromises:
         return OfferTicket(self._instance, self._clock())
 
     def begin_session(self) -> None:
-        """End all offers and tickets. Call this after a manager's Welcome, before the first heartbeat. Any thread may call it."""
-        self._session_began_at = self._clock()
+        """End all offers and tickets. Call this after a manager's Welcome, before the first heartbeat.
+
+        Any thread may call it. Raises Unavailable, and the session must then not be used.
+        """
+        with self._lock:
+            self._file.delete()
+            self._offers = {}
+            self._session_began_at = self._clock()
 
     def accept_offer(self, node_id: str, offer: PromiseOffer) -> None:
         """Raises Conflict if the node may already have ended these promises."""
         ticket = offer.ticket
-        ended_at = max(self._released_at.get(node_id, 0.0), self._session_began_at)
-        if ticket.instance != self._instance or not ended_at < ticket.issued_at <= self._clock():
-            raise Conflict("promise refused: its ticket is outdated")
-        for promise in offer.promises:
-            self._offers[node_id, promise.name] = _Offer(
-                promise.epoch, ticket.issued_at, ticket.issued_at + promise.seconds
-            )
+        with self._lock:
+            ended_at = max(self._released_at.get(node_id, 0.0), self._session_began_at)
+            if ticket.instance != self._instance or not ended_at < ticket.issued_at <= self._clock():
+                raise Conflict("promise refused: its ticket is outdated")
+            for promise in offer.promises:
+                expires_at = ticket.issued_at + promise.seconds
+                self._offers[node_id, promise.name] = HeldOffer(node_id, promise.name, promise.epoch, expires_at)
+            self._file.save([*self._offers.values()])
 
     def list_nodes_without_offer(self, placement: VolumePlacement) -> list[str]:
         """Return the nodes that a renewal must ask, because no offer of theirs lasts for another failover timeout."""
@@ -109,7 +115,7 @@ class HeldPromises:
 
     def _has_offer(self, placement: VolumePlacement, node_id: str) -> bool:
         offer = self._offers.get((node_id, placement.spec.name))
-        if offer is None or offer.epoch != placement.epoch or offer.issued_at <= self._session_began_at:
+        if offer is None or offer.epoch != placement.epoch:
             return False
         return offer.expires_at >= self._clock() + placement.spec.failover_after / SECOND
 
@@ -131,10 +137,10 @@ class HeldPromises:
         """Forget the node's offers, including those in transit, and report for how long the leases still need its promises.
 
         A lease needs none if the leader has renewed it since, or if this node has had no lease since its boot.
+        Raises Unavailable, and the promises are then still held.
         """
+        self._end_offers(node_id)
         now = self._clock()
-        self._released_at[node_id] = now
-        self._offers = {key: offer for key, offer in self._offers.items() if key[0] != node_id}
 
         seconds: dict[str, float] = {}
         for placement in (placements[name] for name in names if name in placements):
@@ -144,3 +150,11 @@ class HeldPromises:
             else:
                 seconds[placement.spec.name] = max(math.ceil(renewals.needed_until - now), 0)
         return PromiseReleaseResponse(seconds)
+
+    def _end_offers(self, node_id: str) -> None:
+        with self._lock:
+            self._file.delete()  # replacing it could fail and leave the node's offers in place
+            self._released_at[node_id] = self._clock()
+            self._offers = {key: offer for key, offer in self._offers.items() if offer.node_id != node_id}
+            if self._offers:
+                self._file.save([*self._offers.values()])

@@ -45,6 +45,7 @@ from worker.storage.fencing.deadlines import (
 )
 from worker.storage.fencing.guard import WAKE_FIFO
 from worker.storage.fencing.held_promises import HeldPromises
+from worker.storage.fencing.offer_file import OfferFile
 from worker.storage.fencing.suspension import SuspensionVerdict, VolumeEpochs, judge_suspension, record_epochs
 
 LEASE_WAIT_TIMEOUT = 10.0  # seconds that a task waits, before it starts or stops, for a valid lease
@@ -108,7 +109,7 @@ class VolumeLease:
         }
         self._has_inherited_file = bool(self._inherited_starts)
         self.lease_clock = VolumeLeaseClock(min(self._inherited_starts.values(), default=0.0))
-        self.held_promises = HeldPromises(clock)
+        self.held_promises = HeldPromises(clock, OfferFile(self._directory, boot_id()))
 
     def recover(self, stored_placements: Iterable[VolumePlacement]) -> None:
         """Apply the placements that the previous daemon stored, and adopt the writers that it suspended."""

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from common.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from common.model import SECOND
 from common.model.volume_placement import FAILOVER_NEVER
 from tests.harness.leases import LeaseHarness, make_volume_placement
-from worker.storage.fencing import peer_lease_server, promise_offers
+from worker.storage.fencing import lease, offer_file, peer_lease_server, promise_offers
 from worker.storage.fencing.held_promises import OfferedPromise, PromiseOffer, PromiseReleaseRequest
 from worker.storage.fencing.peer_lease_client import OFFER_PATH, RELEASE_PATH, VolumePeerLeaseClient, call_peer
 from worker.storage.fencing.peer_lease_server import VolumePeerLeaseServer
@@ -198,6 +199,51 @@ def test_ticket_is_valid_only_for_the_daemon_that_issued_it(servers: TwoServers)
     offer = PromiseOffer(servers.lease.held_promises.issue_ticket(), [OfferedPromise("data", 1, 300)])
     with pytest.raises(Conflict, match="ticket is outdated"):
         servers.start().held_promises.accept_offer("b", offer)
+
+
+def has_offer_after_restart(servers: TwoServers) -> bool:
+    return not servers.start().held_promises.list_nodes_without_offer(PLACEMENT)
+
+
+async def test_offer_survives_a_restart_of_the_daemon_but_not_a_reboot(
+    servers: TwoServers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await servers.shut_down()
+    assert has_offer_after_restart(servers)
+    monkeypatch.setattr(lease, "boot_id", lambda: "next boot")
+    assert not has_offer_after_restart(servers)
+
+
+async def test_damaged_offer_file_is_ignored(servers: TwoServers) -> None:
+    await servers.shut_down()
+    (servers.directory / offer_file.OFFER_FILE).write_text("{")
+    assert not has_offer_after_restart(servers)
+
+
+@pytest.mark.parametrize("is_disk_full", [False, True])
+async def test_released_offer_does_not_return_after_a_restart(
+    servers: TwoServers, monkeypatch: pytest.MonkeyPatch, is_disk_full: bool
+) -> None:
+    held = servers.lease.held_promises
+    await servers.shut_down()
+    held.accept_offer("c", PromiseOffer(held.issue_ticket(), [OfferedPromise("other", 1, 300)]))
+    if is_disk_full:
+        monkeypatch.setattr(offer_file, "write_file_atomically", Mock(side_effect=OSError(28, "No space left")))
+    held.release("b", ["data"], servers.placements, servers.now)
+    assert not has_offer_after_restart(servers)
+
+
+async def test_offer_that_cannot_be_deleted_is_not_given_up(
+    servers: TwoServers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    held = servers.lease.held_promises
+    await servers.shut_down()
+    monkeypatch.setattr(Path, "unlink", Mock(side_effect=OSError(30, "Read-only file system")))
+    with pytest.raises(Unavailable, match="failed to delete the offered promises"):
+        held.release("b", ["data"], servers.placements, servers.now)
+    with pytest.raises(Unavailable, match="failed to delete the offered promises"):
+        held.begin_session()
+    assert servers.has_offer
 
 
 async def test_offer_does_not_apply_to_another_epoch(servers: TwoServers) -> None:
