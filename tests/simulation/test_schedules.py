@@ -110,6 +110,31 @@ def test_a_clock_that_was_far_ahead_does_not_keep_the_job_waiting() -> None:
     assert cluster.due_times() == ["01 00:00", "01 01:00"]
 
 
+def set_clock_ahead_briefly(cluster: JobSimulation, hours: int) -> None:
+    cluster.now += timedelta(hours=hours)
+    cluster.advance(15)
+    cluster.now -= timedelta(hours=hours)
+    cluster.settle()
+
+
+@pytest.mark.parametrize("cron", ["*/5 * * * * *", "@every 5s", "*/5 * 0-3 * * *"])
+def test_frequent_job_continues_after_the_clock_is_set_back(cron: str) -> None:
+    cluster = JobSimulation(Schedule(cron=cron), utc_time("2026-01-01 00:10"))
+    set_clock_ahead_briefly(cluster, 2)
+    before = cluster.runs()[-1].iteration
+    cluster.advance(45)
+    assert cluster.runs()[-1].iteration - before == 9
+
+
+@pytest.mark.parametrize("hours", [2, 8, 30])
+def test_fixed_time_run_does_not_repeat_after_the_clock_is_set_back(hours: int) -> None:
+    cluster = JobSimulation(Schedule(cron="0 3 * * *"), utc_time("2026-01-01 02:00"))
+    set_clock_ahead_briefly(cluster, hours)
+    for _ in range(3 * 24):
+        cluster.advance(HOUR)
+    assert sorted(cluster.due_times()) == ["01 03:00", "02 03:00", "03 03:00"]
+
+
 def test_only_last_missed_run_starts_after_manager_outage() -> None:
     cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     cluster.now += timedelta(days=1)

@@ -2,6 +2,13 @@
 
 The next run time is kept in the store, so a new leader neither repeats nor skips a run, even if its clock differs. If several runs
 were missed while there was no leader, only the latest is started.
+
+After the clock is set back:
+
+1. An interval or a wildcard schedule continues by the new time. It only omits the time of its latest run, so that a small
+   correction or a leader whose clock is behind does not start that run again.
+2. A schedule with fixed times keeps its next run, unless the step was longer than MAX_CLOCK_STEP_BACK. It then continues by the
+   new time too, and omits every time for which its history has a run.
 """
 
 from __future__ import annotations
@@ -17,7 +24,7 @@ from common.model.task import UNKNOWN_EXIT_CODE
 from manager.loops.base import Requeue
 from manager.loops.tasks.reaper import task_history_limit
 from manager.state.backups.rehearsal import REHEARSAL_REASON, is_rehearsal
-from manager.state.tasks.cron import last_scheduled_time, next_scheduled_time
+from manager.state.tasks.cron import has_fixed_times, last_scheduled_time, next_scheduled_time
 from manager.state.tasks.runs import (
     RUNNING,
     SKIPPED,
@@ -37,7 +44,7 @@ from manager.state.tasks.runs import (
 from manager.state.tasks.slots import task_lifecycle_changed, timedelta_from_ns
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
-MAX_CLOCK_STEP_BACK = timedelta(hours=3)  # as in cron, setting the clock back by less than this repeats no runs
+MAX_CLOCK_STEP_BACK = timedelta(hours=3)  # as in cron, setting the clock back by less than this moves no fixed time
 
 
 class CronLoop:
@@ -113,16 +120,27 @@ def _start_due_run(view: StoreView, service: Service, schedule: Schedule) -> Ser
     if status is None or status.next_run is None:
         return service
     if status.next_run > now:
-        latest = next_scheduled_time(schedule, now + MAX_CLOCK_STEP_BACK)
-        invalid = latest is not None and status.next_run > latest  # computed while the clock was far ahead
-        return _with_job_status(service, next_run=next_scheduled_time(schedule, now)) if invalid else service
+        step_back = MAX_CLOCK_STEP_BACK if has_fixed_times(schedule) else timedelta()
+        latest = next_scheduled_time(schedule, now + step_back)
+        invalid = latest is not None and status.next_run > latest  # computed while the clock was ahead
+        return _with_job_status(service, next_run=_find_next_run(service, schedule, now)) if invalid else service
     due = last_scheduled_time(schedule, status.next_run, now)
-    service = _with_job_status(service, next_run=next_scheduled_time(schedule, now))
+    service = _with_job_status(service, next_run=_find_next_run(service, schedule, now))
     if service.stopped:
         return service
     if reason := _skip_reason(view, service, schedule, due):
         return _with_job_status(service, runs=record_skipped_run(list_job_runs(service), due, reason))
     return start_job_run(service, now, due)
+
+
+def _find_next_run(service: Service, schedule: Schedule, after: datetime) -> datetime | None:
+    """Return the first scheduled time after `after` that does not repeat a run from before the clock was set back."""
+    started = [run.due for run in list_job_runs(service) if run.due and run.state != SKIPPED]
+    omitted = started if has_fixed_times(schedule) else started[-1:]
+    moment = next_scheduled_time(schedule, after)
+    while moment is not None and moment in omitted:
+        moment = next_scheduled_time(schedule, moment)
+    return moment
 
 
 def _with_job_status(service: Service, **changes: object) -> Service:

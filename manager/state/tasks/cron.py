@@ -35,6 +35,14 @@ def is_interval_schedule(schedule: Schedule) -> bool:
     return schedule.cron.lower().split()[:1] == [_INTERVAL_PREFIX]
 
 
+def has_fixed_times(schedule: Schedule) -> bool:
+    """Return whether the schedule names its times of day. An interval does not, nor does a `*` in the minute or hour field."""
+    if is_interval_schedule(schedule):
+        return False
+    minute, hour = _expand_alias(schedule).split()[-5:-3]
+    return not minute.startswith("*") and not hour.startswith("*")
+
+
 def validate_cron_schedule(schedule: Schedule) -> None:
     """Raise InvalidArgument if the time zone or the expression is invalid, or the schedule never fires."""
     from cronsim import CronSimError
@@ -72,12 +80,17 @@ def _iter_scheduled_times(schedule: Schedule, start: datetime, *, reverse: bool 
     if is_interval_schedule(schedule):
         interval = _parse_interval(schedule.cron)
         return (EPOCH + interval * number for number in count((start - EPOCH) // interval, -1 if reverse else 1))
-    cron, zone = _CRON_ALIASES.get(schedule.cron.strip().lower(), schedule.cron), _zone(schedule.timezone)
+    cron = _expand_alias(schedule)
+    zone = _zone(schedule.timezone)
     # cronsim handles daylight saving time only for five fields, so it finds the minutes, and the seconds are added here.
     seconds = sorted(CronSim(cron, start).seconds, reverse=reverse)
     start = start if reverse else start - timedelta(minutes=1)
     minutes = CronSim(" ".join(cron.split()[-5:]), start.astimezone(zone), reverse)
     return (minute.astimezone(UTC) + timedelta(seconds=second) for minute in minutes for second in seconds)
+
+
+def _expand_alias(schedule: Schedule) -> str:
+    return _CRON_ALIASES.get(schedule.cron.strip().lower(), schedule.cron)
 
 
 def _parse_interval(cron: str) -> timedelta:
