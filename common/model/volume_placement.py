@@ -64,6 +64,10 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
         return self.failover_after >= FAILOVER_NEVER
 
 
+SEPARATE_FOR_PAUSE = "pause"  # one pause for all volumes would exceed the limit
+SEPARATE_FOR_COST = "cost"  # the budgets would allow a joint sync too rarely
+SEPARATE_FOR_VERSION = "version"  # a replica's node cannot commit several volumes together
+
 MOVE_READY = "ready"  # the target accepts syncs
 MOVE_NEEDS_STOP = "needs stop"  # the target accepts data, but a sync can complete only after the tasks have stopped
 MOVE_BLOCKED = "blocked"  # the final sync would fail, or has failed
@@ -153,6 +157,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `restarted`: the node has a replica, and has restarted since the primary last contacted it.
     - `slow_path`: the primary reads changed files in full, because it lacks reflinks or free space.
     - `sync_seconds`: the real time between syncs, or 0 if it is close to the configured interval.
+    - `separate_sync_reason`: why the primary does not sync the volume together with the others of its writer.
     - `move`: set by the primary during a move.
     - `writer_killed_at`: when the primary last killed a task that fencing had suspended, in this epoch.
     - `accepted_timeout_change`: the `at` of the placement's `timeout_change`, once the primary fences its tasks by the new timeout.
@@ -171,6 +176,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     restarted: bool = False
     slow_path: bool = False
     sync_seconds: int = 0
+    separate_sync_reason: str = ""
     move: VolumeMoveReport | None = None
     logical_time: datetime = EPOCH
     diverged_replicas: dict[str, DivergedReplica] = {}

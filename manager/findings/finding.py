@@ -83,6 +83,7 @@ class Kind(Enum):
     DATA_LOSS = KindSpec(SubjectType.VOLUME, "volumes", "volumes", LOSSES)
     REPLICAS = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION)
     SLOW_SYNC = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION, "sync interval")
+    SEPARATE_SYNCS = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION, "separate syncs")
     VOLUME_CONFLICT = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION, "conflict")
     VOLUME_BACKUP = KindSpec(SubjectType.VOLUME, "backups", "backups", BACKUPS)
 

@@ -13,7 +13,7 @@ from manager.findings.finding import Finding, Kind
 from manager.findings.overdue import find_stall_cause, volume_backup_findings
 from manager.scheduling.scheduler.replicas import replica_shortage_reason, replication_lag
 from manager.state.lookup import stack_name_of
-from manager.state.volumes.replication_speed import slow_sync_findings
+from manager.state.volumes.replication_speed import separate_sync_findings, slow_sync_findings
 from manager.state.volumes.volume_lineage import has_current_replica
 from manager.state.volumes.volume_losses import describe_volume_loss, suggest_loss_remedy
 from manager.state.volumes.volumes import (
@@ -40,6 +40,9 @@ def volume_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Fin
     ]
     findings += (
         Finding.from_doctor_finding(Kind.SLOW_SYNC, name, each) for each in slow_sync_findings(view, placement)
+    )
+    findings += (
+        Finding.from_doctor_finding(Kind.SEPARATE_SYNCS, name, each) for each in separate_sync_findings(view, placement)
     )
     for finding in findings:
         stacks = (stack_name_of(service) for service, _ in services_pinned_to_volume(view, name))

@@ -140,6 +140,9 @@ INJECTIONS: dict[Kind, Callable[[Shop], list[StoredObject]]] = {
     Kind.DEPLOY: _roll_back_deploy,
     Kind.DATA_LOSS: lambda shop: [shop.only(VolumePlacement, losses=[VolumeLoss(at=shop.now, cause="a node failed")])],
     Kind.REPLICAS: lambda shop: [shop.only(VolumePlacement, spec__copies=2)],
+    Kind.SEPARATE_SYNCS: lambda shop: [
+        shop.primary_state(VolumeState(epoch=1, separate_sync_reason="pause"), spec__copies=1)
+    ],
     Kind.SLOW_SYNC: lambda shop: [shop.primary_state(VolumeState(epoch=1, sync_seconds=47), spec__copies=1)],
     Kind.VOLUME_CONFLICT: _duplicate_volume,
     Kind.VOLUME_BACKUP: lambda shop: [shop.primary_state(VolumeState(error="backup: denied"), spec__backup=_HOURLY)],
