@@ -133,6 +133,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `disk_full`: the disk of its data or of its volumes has no free blocks or inodes.
     - `read_only_directory`: a data directory whose disk is read-only. The node disconnects after a minute of that.
     - `volume_pool_failed`: XFS has shut its volume pool down. The node disconnects after reporting this.
+    - `confirmed_leases`: the `lease_id` of each task whose deadline its fencing watchdog enforces.
     - `is_leaving`: it is about to leave the cluster, so its silence is no stall.
     - `overdue_duties`: the daemon's duties that keep failing or make no progress.
     - `failed_checks`: of its disks and certificates; None until they have first run.
@@ -193,6 +194,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     disk_full: bool = False
     read_only_directory: str = ""
     volume_pool_failed: bool = False
+    confirmed_leases: list[str] = []
     is_leaving: bool = False
     overdue_duties: list[OverdueDuty] = []
     failed_checks: list[NodeCheckFailure] | None = None

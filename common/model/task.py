@@ -192,6 +192,8 @@ class Task(Object, frozen=True, kw_only=True):
     - `node_wait_reason`: why it stays on a silent node (manager/loops/tasks/silence_decision.py), since `node_wait_started_at`.
     - `awaits_successor`: its node fell silent, and it is undecided whether it or a successor stays (manager/loops/tasks/handovers.py).
     - `waited_for_node`: it is waiting, or its node has only just returned, so an exit is attributed to the outage.
+    - `is_exclusive`: no later task starts while this one may run (manager/state/tasks/exclusive.py).
+    - `lease_id`: if set, its worker fences it (manager/loops/tasks/exclusive.py). An ID is never reused.
     - `request_deadlines`: how long a replaced task may finish its requests (manager/state/services/finishing.py).
     - `displaced`: its worker must kill it, because another task of its slot is finishing its work.
     - `stop_reason`: the `StopReason` for which `desired_state` first became SHUTDOWN or REMOVE (manager/state/tasks/stop_reasons.py).
@@ -233,6 +235,8 @@ class Task(Object, frozen=True, kw_only=True):
     node_wait_started_at: datetime | None = None
     waited_for_node: bool = False
     awaits_successor: bool = False
+    is_exclusive: bool = False
+    lease_id: str = ""
     image_wait: ImageWait | None = None
     request_deadlines: RequestDeadlines | None = None
     displaced: bool = False

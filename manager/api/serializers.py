@@ -160,6 +160,8 @@ def task_json(view: StoreView, task: Task) -> Json:
             node_wait_started_at=None,
             waited_for_node=False,
             awaits_successor=False,
+            is_exclusive=False,
+            lease_id="",
             stop_reason=task_stop_reason(task),
             image_wait=None,
             request_deadlines=None,
@@ -191,7 +193,7 @@ def node_json(node: Node, error: str = "") -> Json:
         "respecified_at": 0,
         "overdue_leader_duties": [],
     }
-    node = replace(node, description=replace(node.description, unchecked_host_paths=None))
+    node = replace(node, description=replace(node.description, unchecked_host_paths=None, confirmed_leases=[]))
     if caller.current_caller().role == caller.DEPLOY:  # these include other stacks' routes and paths
         description = replace(
             node.description, raw_config_errors={}, route_errors={}, suspected_routes={}, host_paths={}

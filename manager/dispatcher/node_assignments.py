@@ -38,7 +38,12 @@ from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.state.images.foreign_images import find_foreign_images
 from manager.state.images.standby import find_standby_groups
 from manager.state.previews.previews import find_preview_id
-from manager.state.services.holds import backend_ports, drains_connections, is_restoring_version_without_ports
+from manager.state.services.holds import (
+    backend_ports,
+    drains_connections,
+    is_restoring_version_without_ports,
+    published_tcp_targets,
+)
 from manager.state.services.network_names import has_private_hostname
 from manager.state.services.policy import must_reopen_ports
 from manager.state.services.port_claims import port_claim
@@ -281,13 +286,14 @@ class NodeAssignments:
             node_wait_started_at=None,
             waited_for_node=False,
             awaits_successor=False,
+            is_exclusive=False,
             image_wait=None,
             stop_reason="",
             service_annotations=labels or None,
         )
         if service is not None:
             resolved = replace(
-                self._with_backend_ports(view, service, resolved),
+                self._with_backend_ports(view, service, resolved, is_successor=bool(task.replaces)),
                 drains_connections=drains_connections(view, service, task),
                 project_files=find_task_generations(view, service, resolved.spec),
                 endpoint_ports=() if service.unpublished else task.endpoint_ports,
@@ -311,8 +317,11 @@ class NodeAssignments:
             resolved = replace(resolved, preview_id=sent.preview_id)
         return resolved
 
-    def _with_backend_ports(self, view: StoreView, service: Service, task: Task) -> Task:
+    def _with_backend_ports(self, view: StoreView, service: Service, task: Task, *, is_successor: bool) -> Task:
         ports = backend_ports(service)
+        if not ports and is_successor and (published := published_tcp_targets(service)):
+            # Its predecessor may have opened them too recently for a report.
+            return replace(task, backend_ports=published, backend_ports_optional=True)
         if not ports:
             return task
         if must_reopen_ports(service.spec) and not is_restoring_version_without_ports(view, service):

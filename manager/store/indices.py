@@ -171,6 +171,14 @@ def task_phase_index_keys(task: Task) -> list[str]:
     return [f"{task.service_id}.{generation.index}.{phase}" for phase in task_phases(task)] if task.service_id else []
 
 
+def _exclusive_task_keys(task: Task) -> Iterable[str]:
+    """Return "live" or "retired" for an exclusive task that has not ended, and also "leased" if it has a lease."""
+    if not task.is_exclusive or task.status.state.terminal:
+        return ()
+    key = "live" if task.desired_state.order <= TaskState.COMPLETE.order else "retired"
+    return (key, "leased") if task.lease_id else (key,)
+
+
 def qualify_service_name(spec: ServiceSpec, name: str) -> str:
     """Return the full name of the service `name`, which is in the same stack as `spec`."""
     stack = spec.labels.get(STACK_LABEL)
@@ -489,6 +497,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "image_wait": _index_on("image_wait")(lambda task: task.image_wait.node_ids if task.image_wait else ()),
         "slot": _index_on("service_id", "slot", "node_id", "job_iteration")(_slot_keys),
         "state": _index_on("status.state")(lambda task: (task.status.state,)),
+        "exclusive": StoreIndex(_exclusive_task_keys, _exclusive_task_keys),
         "phase": StoreIndex(lambda task: (task.spec_version, task_phases(task)), task_phase_index_keys),
         "network": _index_on_task_definition(
             lambda task: [attachment.network_id for attachment in task.networks_attachments]

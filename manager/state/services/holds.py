@@ -7,6 +7,7 @@ the routes and published ports of a service that depends on nothing else wait to
 
 from __future__ import annotations
 
+from common.compose.runtime_policy import runtime_policy
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Node, Service, Task, TaskState
 from common.model.task import UNIX_SOCKET_PORT, NetworkUse
@@ -25,6 +26,14 @@ from manager.store.base import StoreView
 def backend_ports(service: Service) -> tuple[int, ...]:
     """Return the ports that the worker waits for when a task starts and stops. A stopped service does not wait."""
     return () if service.stopped or service.pending_delete else service.listening_ports
+
+
+def published_tcp_targets(service: Service) -> tuple[int, ...]:
+    """Return the container ports that a `shoal up` service publishes. Workers report no other service's listening ports."""
+    endpoint = service.spec.endpoint_spec
+    if endpoint is None or not runtime_policy(service.spec.labels).guards_updates:
+        return ()
+    return tuple(sorted({port.target_port for port in endpoint.ports if port.protocol == "tcp"}))
 
 
 def drains_connections(view: StoreView, service: Service, task: Task) -> bool:
