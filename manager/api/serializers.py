@@ -78,6 +78,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "uncopied_volumes",
         "former_services",
         "import_node",
+        "platform",
         "unpublished",
         "synced_versions",
         "restored_ports",
