@@ -8,41 +8,35 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import timedelta
-from functools import partial
 from itertools import chain, islice
 from operator import attrgetter
 
 from msgspec.structs import replace
 
 from common.clock import pending_deadline
-from common.compose.sidecars import list_group_owner_names
 from common.model import EPOCH, Cluster, Node, Service, SlotPin, Task, TaskSpec, TaskState, TaskStatus, VolumePlacement
 from common.reasons import Reason
 from manager.loops.base import Requeue, TaskEvent
 from manager.scheduling.scheduler.chooser import NodeChooser
+from manager.scheduling.scheduler.eligibility import (
+    TaskGroup,
+)
 from manager.scheduling.scheduler.filters import VolumeLocalityFilter, is_schedulable
 from manager.scheduling.scheduler.host_items import REPORT_TIMEOUT
-from manager.scheduling.scheduler.item_affinity import with_host_items
-from manager.scheduling.scheduler.new_paths import locate_new_paths
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures
-from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity, has_slot_affinity
+from manager.scheduling.scheduler.pins import NodeAffinity, has_slot_affinity
 from manager.scheduling.scheduler.resources import claim_generic_resources
-from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
 from manager.scheduling.scheduler.takeover import find_takeover
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
-from manager.state.tasks.sidecars import is_in_sidecar_group, with_template
 from manager.state.tasks.slots import FAILURE_STATES, PENDING_MESSAGE
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.default_pins import may_pin_first_slot
 from manager.state.volumes.sidecar_volumes import locate_member_volumes
 from manager.state.volumes.volumes import (
     assign_volume_primary,
-    explain_volume_pinning,
     find_volume_conflict,
     find_volume_wait,
     has_per_slot_volumes,
-    nodes_with_volume,
-    pinned_volume_names,
 )
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -132,9 +126,7 @@ def predict_node(view: StoreView, task: Task, loads: Iterable[NodeLoad]) -> Node
     if spec is None:
         return None
     ready = sorted(filter(is_schedulable, loads), key=attrgetter("tasks", "node.id"))
-    locality = _volume_locality_filter(view, task, spec, {})
-    affinity = _node_affinity(view, task, spec, locality, {})
-    load = NodeChooser(view, task, spec, ready, ready, locality, frozenset(), affinity).choose_node(task)
+    load = NodeChooser(TaskGroup(view, task, spec), ready, ready, frozenset()).choose_node(task)
     return load.node if load else None
 
 
@@ -175,23 +167,23 @@ def _schedule_group(
     if first.node_id:
         loads = _loads_of_node(loads, first.node_id)
         ready = _loads_of_node(ready, first.node_id)
-    locality = _volume_locality_filter(view, first, spec, primaries)
+    group = TaskGroup(view, first, spec, primaries, chosen_nodes)
+    locality = group.locality
+    affinity = group.affinity
     reservation = task_reservation(spec)
-    affinity = _node_affinity(view, first, spec, locality, chosen_nodes)
     if affinity.report_wait and (deadline := pending_deadline(first.created_at, REPORT_TIMEOUT, view.now)):
         yield from _record_report_wait(view, chain((first,), tasks), affinity.report_wait)
         yield Requeue("pending", deadline)
         return
 
-    allowed = _allowed_loads(ready, affinity)
     faulty_nodes = failures.faulty_nodes(first.service_id, view.now)
-    chooser = NodeChooser(view, first, spec, loads, ready, locality, faulty_nodes, affinity)
+    chooser = NodeChooser(group, loads, ready, faulty_nodes)
     requeue = False
     for task in chain((first,), tasks):
         if _awaits_withdrawal(view, task):
             continue
         load = available = chooser.choose_node(task)
-        if load is None and (takeover := find_takeover(view, task, spec, allowed, locality)):
+        if load is None and (takeover := find_takeover(view, task, group, ready)):
             load, available = takeover
         if load and available:
             assigned = _assign_task(view, task, spec, available)
@@ -253,14 +245,6 @@ def _classify_rejection(view: StoreView, task: Task, locality: VolumeLocalityFil
     return Reason.NODE_DOWN if any(node.status.state == "down" for node in nodes) else Reason.NO_SUITABLE_NODE
 
 
-def _allowed_loads(ready: list[NodeLoad], affinity: NodeAffinity) -> list[NodeLoad]:
-    if affinity.required:
-        return _loads_of_node(ready, affinity.required.node_id)
-    if affinity.items:
-        return [load for load in ready if affinity.items.accepts(load.node)]
-    return ready
-
-
 def _loads_of_node(loads: list[NodeLoad], node_id: str) -> list[NodeLoad]:
     return [load for load in loads if load.node.id == node_id]
 
@@ -270,35 +254,6 @@ def _is_error_fresh(view: StoreView, task: Task, reason: str) -> bool:
     return (
         _differs_only_in_amounts(task.status.err, reason) and view.now < task.status.timestamp + ERROR_REFRESH_INTERVAL
     )
-
-
-def _volume_locality_filter(
-    view: StoreView, task: Task, spec: TaskSpec, primaries: Mapping[str, str]
-) -> VolumeLocalityFilter:
-    service = view.get(Service, task.service_id)
-    names = pinned_volume_names(view, service, task, spec) if service else ()
-    locations = {
-        name: frozenset((primaries[name],)) if name in primaries else nodes_with_volume(view, name, task.service_id)
-        for name in names
-    }
-    if service and not list_group_owner_names(with_template(service, spec).spec):
-        locations = locate_member_volumes(view, with_template(service, spec)) | locations
-    if service and not is_in_sidecar_group(view, service):
-        locations |= locate_new_paths(view, service, task.slot, spec, locations)
-    return VolumeLocalityFilter(locations, partial(explain_volume_pinning, view))
-
-
-def _node_affinity(
-    view: StoreView, task: Task, spec: TaskSpec, locality: VolumeLocalityFilter, chosen_nodes: Mapping[str, str]
-) -> NodeAffinity:
-    service = view.get(Service, task.service_id)
-    if service is None:
-        return NO_AFFINITY
-    follows_volumes = any(locality.volume_nodes.values())
-    affinity = find_task_affinity(
-        view, service, task.slot, spec, follows_volumes=follows_volumes, assigned=chosen_nodes
-    )
-    return affinity if follows_volumes else with_host_items(view, service, task.slot, spec, affinity)
 
 
 def _differs_only_in_amounts(old: str, new: str) -> bool:

@@ -18,19 +18,18 @@ from collections.abc import Sequence
 from itertools import filterfalse
 from typing import NamedTuple
 
-from common.model import Node, Service, Task, TaskSpec, TaskState
+from common.model import Node, Service, Task, TaskState
 from common.specs.bind_mounts import writable_host_paths
 from manager.scheduling.scheduler.devices import has_idle_gpus, requests_gpu_count
+from manager.scheduling.scheduler.eligibility import (
+    Eligibility,
+    TaskGroup,
+)
 from manager.scheduling.scheduler.filters import (
     NodeFilterPipeline,
-    PinnedNodeFilter,
-    VolumeLocalityFilter,
     is_schedulable,
-    node_filters_for_task,
 )
-from manager.scheduling.scheduler.host_items import HostItemFilter
-from manager.scheduling.scheduler.member_filter import has_capacity_for_group, list_member_filters
-from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity
+from manager.scheduling.scheduler.member_filter import has_capacity_for_group
 from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeLeaf, build_spread_tree, spread_labels
 from manager.scheduling.scheduler.standby_nodes import select_standby_nodes
 from manager.scheduling.scheduler.usage import NodeLoad
@@ -38,7 +37,6 @@ from manager.state.images.image_waits import find_drain_target
 from manager.state.images.standby import find_standby_nodes, lacks_standby_image, standby_group
 from manager.state.tasks.stopped_tasks import find_stopped_predecessor_node
 from manager.state.volumes.volumes import local_volume_names, previous_task_node, previous_volume_location
-from manager.store.base import StoreView
 
 
 class _Tier(NamedTuple):
@@ -48,32 +46,25 @@ class _Tier(NamedTuple):
 
 
 class NodeChooser:
-    """Chooses among `ready`, the schedulable subset of `loads`, which is sorted by task count. `first` represents the group."""
+    """Chooses among `ready`, the schedulable subset of `loads`, which is sorted by task count."""
 
     def __init__(
-        self,
-        view: StoreView,
-        first: Task,
-        spec: TaskSpec,
-        loads: Sequence[NodeLoad],
-        ready: Sequence[NodeLoad],
-        locality: VolumeLocalityFilter,
-        faulty_nodes: frozenset[str],
-        affinity: NodeAffinity = NO_AFFINITY,
+        self, group: TaskGroup, loads: Sequence[NodeLoad], ready: Sequence[NodeLoad], faulty_nodes: frozenset[str]
     ) -> None:
-        self._view, self._service_id, self._spec = view, first.service_id, spec
-        self._ready, self._locality, self._faulty_nodes = ready, locality, faulty_nodes
-        self._affinity = affinity
+        first = group.task
+        spec = group.template
+        self._view = group.view
+        self._service_id = first.service_id
+        self._spec = spec
+        self._ready = ready
+        self._faulty_nodes = faulty_nodes
+        self._affinity = group.affinity
         self._nodes_with_image: dict[str, list[NodeLoad]] = {}  # cache, by the ID of the lost node
         self._has_unschedulable_nodes = len(ready) < len(loads)
-        pinned = [PinnedNodeFilter(affinity.required)] if affinity.required else []
-        task_filters = node_filters_for_task(first, spec)
-        items = [HostItemFilter(view, affinity.items)] if affinity.items else []
-        members = list_member_filters(view, affinity.members)
-        self._filters = (*pinned, *task_filters, *members, *items, *([locality] if locality.volume_nodes else ()))
+        self._filters = Eligibility(group).create_filters()
         self._pipeline = NodeFilterPipeline(self._filters, filterfalse(is_schedulable, loads))
         has_local_data = bool(local_volume_names(first, spec) or writable_host_paths(spec))
-        self._prefers_data = has_local_data and not first.node_id and not locality.volume_nodes
+        self._prefers_data = has_local_data and not first.node_id and not group.locality.volume_nodes
         self._prefers_idle_gpus = requests_gpu_count(spec)
         self._tiers = self._build_tiers()
         self._chosen_tree: SpreadTreeBranch | SpreadTreeLeaf | None = None

@@ -20,6 +20,7 @@ from common.specs.devices import (
     requested_gpu_count,
     resolve_device_request,
 )
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.usage import NodeLoad
 
 GPU_RESOURCE_KIND = "gpu"
@@ -28,6 +29,7 @@ GPU_RESOURCE_KIND = "gpu"
 class DeviceFilter:
     """Requires the node to have the requested devices. A node that has not reported its devices is accepted."""
 
+    obstacle = Obstacle.PLACEMENT
     fixed = True
 
     def __init__(self, requests: Sequence[DeviceRequest]) -> None:

@@ -1,4 +1,4 @@
-"""Defines the filters that exclude nodes from running a task.
+"""Defines the filters that exclude nodes from running a task. manager/scheduling/scheduler/eligibility.py combines them.
 
 A filter instance serves one group of identical tasks. `accepts_node` tests a node, and `explain_rejection` describes why `count` nodes
 were rejected. `alone` is true if no node was rejected for any other reason.
@@ -7,12 +7,12 @@ were rejected. `alone` is true if no node was rejected for any other reason.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Protocol
 
 from common.limits import MAX_NETWORK_TASKS
-from common.model import Node, PortConfig, Task, TaskSpec, TaskState
+from common.model import Node, PortConfig, Service, Task, TaskSpec, TaskState
 from common.model.service import NodePin, Placement
 from common.model.shared import Platform
 from manager.scheduling.scheduler.devices import (
@@ -21,6 +21,7 @@ from manager.scheduling.scheduler.devices import (
     device_requests,
     nvidia_runtime_requests,
 )
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.resources import ResourceFilter
 from manager.scheduling.scheduler.usage import (
     NO_RESERVATION,
@@ -35,6 +36,7 @@ _UNCONSTRAINED = Placement()
 
 
 class NodeFilter(Protocol):
+    obstacle: Obstacle
     fixed: bool  # placing more tasks of the group on a node cannot change the result
 
     def accepts_node(self, load: NodeLoad) -> bool: ...
@@ -49,6 +51,7 @@ def is_schedulable(load: NodeLoad) -> bool:
 
 
 class ConstraintFilter:
+    obstacle = Obstacle.PLACEMENT
     fixed = True
 
     def __init__(self, texts: Iterable[str]) -> None:
@@ -70,6 +73,7 @@ class ConstraintFilter:
 
 
 class PlatformFilter:
+    obstacle = Obstacle.IMAGE_PLATFORM
     fixed = True
 
     def __init__(self, platforms: list[Platform]) -> None:
@@ -90,10 +94,29 @@ class PlatformFilter:
         )
 
 
+class DeclaredPlatformFilter:
+    """Requires the service's `platform`, if it has one. Unlike the image's platforms, that never evicts a task."""
+
+    obstacle = Obstacle.DECLARED_PLATFORM
+    fixed = True
+
+    def __init__(self, service: Service) -> None:
+        self._name = service.spec.name
+        self._platforms = [service.platform] if service.platform else []
+
+    def accepts_node(self, load: NodeLoad) -> bool:
+        return fits_platform(load.node, self._platforms)
+
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
+        platform = format_platform(self._platforms[0])
+        return f"service {self._name} has `platform: {platform}`, which excludes {_format_node_count(count)}"
+
+
 class PinnedNodeFilter:
     fixed = True
 
-    def __init__(self, pin: NodePin) -> None:
+    def __init__(self, pin: NodePin, obstacle: Obstacle = Obstacle.PLACEMENT) -> None:
+        self.obstacle = obstacle
         self._pin = pin
 
     def accepts_node(self, load: NodeLoad) -> bool:
@@ -106,6 +129,7 @@ class PinnedNodeFilter:
 class HostPortFilter:
     """Requires the task's host-mode ports to be free on the node."""
 
+    obstacle = Obstacle.CAPACITY
     fixed = False
 
     def __init__(self, ports: Iterable[PortConfig]) -> None:
@@ -125,6 +149,7 @@ class HostPortFilter:
 class NetworkCapacityFilter:
     """Requires the node to be below the task limit on each of the task's networks."""
 
+    obstacle = Obstacle.CAPACITY
     fixed = False
 
     def __init__(self, network_ids: Iterable[str]) -> None:
@@ -140,6 +165,7 @@ class NetworkCapacityFilter:
 class ExternalVolumeFilter:
     """Requires the task's external volumes, which nodes never create, to exist on the node."""
 
+    obstacle = Obstacle.EXTERNAL_VOLUME
     fixed = True
 
     def __init__(self, names: Iterable[str]) -> None:
@@ -161,6 +187,7 @@ class ExternalVolumeFilter:
 class VolumeLocalityFilter:
     """Requires the node to have the data of the task's volumes, unless no node has it yet. `volume_nodes` maps names to node IDs."""
 
+    obstacle = Obstacle.VOLUME
     fixed = False
 
     def __init__(
@@ -188,6 +215,7 @@ class VolumeLocalityFilter:
 
 
 class MaxReplicasFilter:
+    obstacle = Obstacle.CAPACITY
     fixed = False
 
     def __init__(self, service_id: str, limit: int) -> None:
@@ -200,6 +228,22 @@ class MaxReplicasFilter:
     def explain_rejection(self, count: int, *, alone: bool) -> str:
         tasks = "1 task" if self._limit == 1 else f"{self._limit} tasks"
         return f"max replicas per node limit reached: {_format_node_count(count)} {'has' if count == 1 else 'have'} {tasks}"
+
+
+class ExemptingFilter:
+    """Applies another filter to all nodes but those with the given IDs."""
+
+    def __init__(self, inner: NodeFilter, exempt_ids: Container[str]) -> None:
+        self.obstacle = inner.obstacle
+        self.fixed = inner.fixed
+        self._inner = inner
+        self._exempt_ids = exempt_ids
+
+    def accepts_node(self, load: NodeLoad) -> bool:
+        return load.node.id in self._exempt_ids or self._inner.accepts_node(load)
+
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
+        return self._inner.explain_rejection(count, alone=alone)
 
 
 def placement_filters(spec: TaskSpec) -> Iterator[NodeFilter]:
@@ -227,7 +271,7 @@ def external_volumes(spec: TaskSpec) -> list[str]:
 
 
 def node_satisfies_placement(node: Node, spec: TaskSpec) -> bool:
-    """Return whether the node satisfies the spec's placement rules, regardless of its load."""
+    """Return whether the node satisfies the spec's placement rules. `Eligibility` decides whether it can run a task."""
     return all(filter.accepts_node(NodeLoad(node)) for filter in placement_filters(spec))
 
 
@@ -292,7 +336,7 @@ class NodeFilterPipeline:
     @cached_property
     def rejection_reason(self) -> str:
         """The error message for a task that fits on no node. It is cached, so read it only after all nodes have been rejected."""
-        unschedulable = Counter(map(_unschedulable_reason, self._unschedulable))
+        unschedulable = Counter(map(describe_availability, self._unschedulable))
         alone = len(self._rejections) + len(unschedulable) == 1
         reasons = [filter.explain_rejection(count, alone=alone) for filter, count in self._rejections.most_common()]
         reasons += [
@@ -302,7 +346,8 @@ class NodeFilterPipeline:
         return f"no suitable node ({'; '.join(reasons)})" if reasons else "no suitable node"
 
 
-def _unschedulable_reason(load: NodeLoad) -> str:
+def describe_availability(load: NodeLoad) -> str:
+    """Name the state that keeps a node from accepting tasks."""
     if load.node.status.state != "ready":
         return load.node.status.state
     if load.node.status.is_cut_off:

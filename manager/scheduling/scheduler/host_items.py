@@ -24,7 +24,13 @@ from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service, SlotPin, Task, TaskSpec
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
 from common.specs.host_items import HostItem, ItemKind, list_container_items
-from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
+from manager.scheduling.scheduler.filters import (
+    ExternalVolumeFilter,
+    NodeFilter,
+    external_volumes,
+    node_satisfies_placement,
+)
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.read_only_paths import PathRequirement, find_path_requirement
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.lookup import node_name, summarize_names
@@ -92,9 +98,6 @@ class ItemRequirement(NamedTuple):
         return [*holders, self.recorded.pin.node_id] if self.recorded else holders
 
     def explain_rejection(self, view: StoreView, node: Node) -> str:
-        if self.recorded and (path := self.recorded.find_lacking_path(node)):
-            return self.recorded.explain(view, path)
-
         item = self._find_lacking_item(node)
         holders = summarize_names(sorted(map(_describe_holder, self.list_holders())))
         if item not in self.own_items:
@@ -114,12 +117,60 @@ class ItemRequirement(NamedTuple):
         return item.kind is ItemKind.READ_ONLY_PATH and item.name in pin.read_only_paths
 
 
+class ReadOnlyPathFilter:
+    """Applies rule 1."""
+
+    fixed = True
+
+    def __init__(
+        self, view: StoreView, requirement: PathRequirement, obstacle: Obstacle = Obstacle.READ_ONLY_PATH
+    ) -> None:
+        self.obstacle = obstacle
+        self._view = view
+        self._requirement = requirement
+        self._first_lacking_path = ""
+
+    def accepts_node(self, load: NodeLoad) -> bool:
+        path = self._requirement.find_lacking_path(load.node)
+        self._first_lacking_path = self._first_lacking_path or path
+        return not path
+
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
+        return self._requirement.explain(self._view, self._first_lacking_path)
+
+
+class KnownMissingPathFilter(ReadOnlyPathFilter):
+    """Applies rule 1 only to the paths that the node has reported."""
+
+    def accepts_node(self, load: NodeLoad) -> bool:
+        return not self._requirement.is_known_to_lack_path(load.node) or super().accepts_node(load)
+
+
+class StartItemFilter:
+    """Rejects the nodes that have reported a device or an image as missing."""
+
+    obstacle = Obstacle.HOST_ITEM
+    fixed = True
+
+    def __init__(self, item: HostItem) -> None:
+        self._item = item
+
+    def accepts_node(self, load: NodeLoad) -> bool:
+        return not count_missing_items(load.node, (self._item,))
+
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
+        return f"{self._item} is missing"
+
+
 class HostItemFilter:
+    """Applies the rules after the first."""
+
+    obstacle = Obstacle.HOST_ITEM
     fixed = True
 
     def __init__(self, view: StoreView, requirement: ItemRequirement) -> None:
         self._view = view
-        self._requirement = requirement
+        self._requirement = requirement._replace(recorded=None)
         self._rejected: list[Node] = []
 
     def accepts_node(self, load: NodeLoad) -> bool:
@@ -130,6 +181,13 @@ class HostItemFilter:
 
     def explain_rejection(self, count: int, *, alone: bool) -> str:
         return self._requirement.explain_rejection(self._view, self._rejected[0])
+
+
+def list_item_filters(view: StoreView, requirement: ItemRequirement) -> Iterator[NodeFilter]:
+    if requirement.recorded:
+        yield ReadOnlyPathFilter(view, requirement.recorded)
+    if requirement.states:
+        yield HostItemFilter(view, requirement)
 
 
 def find_item_requirement(view: StoreView, service: Service, slot: int, template: TaskSpec) -> ItemRequirement | None:
@@ -232,7 +290,9 @@ def _find_eligible_nodes(view: StoreView, group: ColocationGroup, template: Task
 
     The task goes to a node that suits its whole group, and has the group's volumes, if there is one.
     """
-    nodes = [node for node in view.all(Node) if _suits(node, template) and _is_in_use(view, group.services[0], node)]
+    nodes = [
+        node for node in view.all(Node) if _suits(node, template) and is_node_in_use(view, group.services[0], node)
+    ]
     others = [member.spec.task_template for member in group.services[1:]]
     nodes = [node for node in nodes if all(_suits(node, other) for other in others)] or nodes
     primaries = {*_find_primaries(view, group)}
@@ -244,7 +304,7 @@ def _suits(node: Node, template: TaskSpec) -> bool:
     return has_volumes and node_satisfies_placement(node, template)
 
 
-def _is_in_use(view: StoreView, service: Service, node: Node) -> bool:
+def is_node_in_use(view: StoreView, service: Service, node: Node) -> bool:
     """Return False for a drained or paused node, unless the service has run there. It then waits for the maintenance to end."""
     if node.spec.availability == "active":
         return True

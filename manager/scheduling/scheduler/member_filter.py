@@ -13,7 +13,8 @@ from manager.scheduling.scheduler.filters import (
     node_filters_for_task,
     placement_filters,
 )
-from manager.scheduling.scheduler.host_items import HostItemFilter, ItemRequirement
+from manager.scheduling.scheduler.host_items import ReadOnlyPathFilter
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.read_only_paths import PathRequirement
 from manager.scheduling.scheduler.usage import NodeLoad, compute_node_load, task_reservation
 from manager.state.tasks.sidecars import list_live_tasks
@@ -31,7 +32,7 @@ class MemberNeeds(NamedTuple):
         yield from placement_filters(template)
         yield ExternalVolumeFilter(external_volumes(template))
         if self.paths:
-            yield HostItemFilter(view, ItemRequirement(self.paths, {}))
+            yield ReadOnlyPathFilter(view, self.paths)
 
     def is_met_by(self, view: StoreView, node: Node) -> bool:
         return all(each.accepts_node(NodeLoad(node)) for each in self.list_filters(view))
@@ -40,6 +41,7 @@ class MemberNeeds(NamedTuple):
 class MemberFilter:
     """Applies a filter of another member, and names that member in the explanation."""
 
+    obstacle = Obstacle.MEMBER
     fixed = True
 
     def __init__(self, name: str, inner: NodeFilter) -> None:

@@ -28,7 +28,9 @@ from common.specs.bind_mounts import mounted_host_paths
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.host_items import ItemRequirement
 from manager.scheduling.scheduler.member_filter import MemberNeeds
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.usage import NodeLoad
+from manager.state.constraints import fits_platform
 from manager.state.lookup import node_name
 from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.colocation import (
@@ -76,6 +78,7 @@ class NodeAffinity(NamedTuple):
     items: ItemRequirement | None = None  # what a node needs, if none is required
     report_wait: str = ""  # describes the nodes' reports that could still change the choice
     members: tuple[MemberNeeds, ...] = ()  # the rest of its sidecar group, which must be able to follow
+    follows_member: bool = False  # `required` is only the current node of another member
     awaits_owner: bool = False  # the service whose namespace it shares has no node
 
 
@@ -163,6 +166,21 @@ class VolumeAnchor(NamedTuple):
         return node_id not in (self.pin.node_id, self.service.import_node)
 
 
+class AnchorFilter:
+    obstacle = Obstacle.PIN
+    fixed = True
+
+    def __init__(self, anchor: VolumeAnchor) -> None:
+        self._anchor = anchor
+
+    def accepts_node(self, load: NodeLoad) -> bool:
+        return not self._anchor.excludes(load.node.id)
+
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
+        service, pin, data = self._anchor
+        return f"{data} of service {service.spec.name} is on node {pin.node_name}"
+
+
 def list_volume_anchors(view: StoreView, volume: str) -> Iterator[VolumeAnchor]:
     """Yield the anchors of the volume's users. That of an idle reader counts only while its node is ready."""
     failover_users = {service.id for service, _ in with_sidecar_members(view, find_failover_users(view, volume))}
@@ -226,7 +244,7 @@ def _prefer_group_node(view: StoreView, group: ColocationGroup, assigned: Mappin
 
 
 def _needs_certain_nodes(service: Service) -> bool:
-    return has_constraints(service) or bool(external_volumes(service.spec.task_template))
+    return has_constraints(service) or bool(service.platform or external_volumes(service.spec.task_template))
 
 
 def _require_data(view: StoreView, service: Service, pin: SlotPin, data: str) -> NodeAffinity:
@@ -319,9 +337,12 @@ def _location(view: StoreView, service_name: str, node_id: str) -> Iterator[Slot
 def _nodes_for_whole_group(view: StoreView, group: ColocationGroup) -> frozenset[str]:
     templates = [member.spec.task_template for member in group.services]
     external = ExternalVolumeFilter(name for spec in templates for name in external_volumes(spec))
-    return frozenset(
-        node.id
+    nodes = [
+        node
         for node in view.all(Node)
         if external.accepts_node(NodeLoad(node))
         if all(node_satisfies_placement(node, spec) for spec in templates)
-    )
+    ]
+    for platform in filter(None, (member.platform for member in group.services)):
+        nodes = [node for node in nodes if fits_platform(node, [platform])] or nodes
+    return frozenset(node.id for node in nodes)

@@ -9,6 +9,7 @@ from common.model.service import Reservation
 from common.model.shared import DiscreteGenericResource, GenericResource
 from common.text.sizes import format_binary_size
 from manager.scheduling.scheduler.devices import choose_gpus, device_requests
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
 
 CPUS, MEMORY = "CPUs", "memory"
@@ -17,6 +18,7 @@ CPUS, MEMORY = "CPUs", "memory"
 class ResourceFilter:
     """Requires the task's reservations to fit into the node's unreserved resources."""
 
+    obstacle = Obstacle.CAPACITY
     fixed = False
 
     def __init__(self, reservation: Reservation) -> None:

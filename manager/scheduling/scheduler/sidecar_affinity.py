@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from common.compose.sidecars import list_group_owner_names
-from common.model import Node, Service, TaskSpec
+from common.model import Node, Service, Task, TaskSpec
 from common.model.service import NodePin
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.host_items import ItemRequirement, find_item_requirement
@@ -61,6 +61,15 @@ def find_task_affinity(
     return affinity._replace(items=_find_own_items(view, version, slot))
 
 
+def find_first_root_task(view: StoreView, service: Service) -> tuple[Service, Task] | None:
+    """Return the other member that decides the group's node, with its task."""
+    roots = (member for member in list_other_members(view, service) if not list_group_owner_names(member.spec))
+    for root in sorted(roots, key=lambda root: root.spec.name):
+        if task := next(list_live_tasks(view, root), None):
+            return root, task
+    return None
+
+
 def _has_pinned_member(view: StoreView, service: Service) -> bool:
     members = list_other_members(view, service)
     return any(find_node_affinity(view, each, 1, each.spec.task_template).required for each in members)
@@ -83,12 +92,14 @@ def _follow_owners(
         owner = find_owner(view, name)
         node_id = _locate(view, owner, assigned) if owner else ""
         if not node_id:
-            return NodeAffinity(NodePin(reason=_describe_owner_wait(view, name, owner)), awaits_owner=True)
+            return NodeAffinity(
+                NodePin(reason=_describe_owner_wait(view, name, owner)), follows_member=True, awaits_owner=True
+            )
         pins.append(_pin_next_to(view, name, node_id))
 
     if len({pin.node_id for pin in pins}) > 1:
-        return NodeAffinity(NodePin(reason=", but ".join(pin.reason for pin in reversed(pins))))
-    return NodeAffinity(pins[-1])
+        return NodeAffinity(NodePin(reason=", but ".join(pin.reason for pin in reversed(pins))), follows_member=True)
+    return NodeAffinity(pins[-1], follows_member=True)
 
 
 def _locate(view: StoreView, service: Service, assigned: Mapping[str, str]) -> str:
@@ -128,7 +139,7 @@ def _place_root(
             members.append(MemberNeeds(member, find_path_requirement(view, member, each, template)))
 
     if not follows_volumes and (pin := _follow_first_root(view, root, others, assigned)):
-        return NodeAffinity(pin)
+        return NodeAffinity(pin, follows_member=True)
 
     everyone = [MemberNeeds(root, find_path_requirement(view, root, slot, root.spec.task_template)), *members]
     suitable = {node.id for node in view.all(Node) if all(each.is_met_by(view, node) for each in everyone)}

@@ -9,9 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from common.model import Task, TaskSpec, TaskState
-from manager.scheduling.scheduler.chooser import NodeChooser
-from manager.scheduling.scheduler.filters import VolumeLocalityFilter
+from common.model import Task, TaskState
+from manager.scheduling.scheduler.eligibility import (
+    Eligibility,
+    TaskGroup,
+)
 from manager.scheduling.scheduler.usage import NodeLoad, holds_resources, task_reservation
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import task_spec
@@ -24,9 +26,7 @@ class Takeover(NamedTuple):
     load_without_predecessor: NodeLoad  # a copy
 
 
-def find_takeover(
-    view: StoreView, task: Task, spec: TaskSpec, ready: Iterable[NodeLoad], locality: VolumeLocalityFilter
-) -> Takeover | None:
+def find_takeover(view: StoreView, task: Task, group: TaskGroup, ready: Iterable[NodeLoad]) -> Takeover | None:
     """Return the node of the live task that `task` waits for, if `task` fits there in its place."""
     if task.desired_state is not TaskState.READY:
         return None
@@ -39,8 +39,7 @@ def find_takeover(
         return None
 
     remaining = _subtract_task(view, load, predecessor)
-    chooser = NodeChooser(view, task, spec, [remaining], [remaining], locality, frozenset())
-    return Takeover(load, remaining) if chooser.choose_node(task) else None
+    return Takeover(load, remaining) if Eligibility(group).accepts(remaining) else None
 
 
 def _subtract_task(view: StoreView, load: NodeLoad, predecessor: Task) -> NodeLoad:
