@@ -25,16 +25,17 @@ from typing import NamedTuple
 
 from common.model import Node, Service, Task, TaskState
 from manager.loops.tasks.restart_backoff import is_task_start_held
-from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
+from manager.scheduling.scheduler.eligibility import (
+    TaskGroup,
+    explain_missing_item,
+    has_other_node,
+)
 from manager.scheduling.scheduler.pins import find_node_affinity
-from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
-from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
-from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.lookup import node_name
 from manager.state.services.policy import service_policy
 from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
-from manager.state.tasks.sidecars import is_in_sidecar_group, list_other_members
+from manager.state.tasks.sidecars import is_in_sidecar_group
 from manager.state.tasks.slots import (
     desired_replicas,
     has_job_mode,
@@ -47,7 +48,7 @@ from manager.state.tasks.slots import (
 )
 from manager.state.volumes.sidecar_volumes import locate_member_volumes
 from manager.state.volumes.slot_pins import has_task_started, is_pinnable
-from manager.state.volumes.volumes import describe_nodes, explain_volume_pinning, nodes_with_volume, pinned_volume_names
+from manager.state.volumes.volumes import describe_nodes, explain_volume_pinning, pinned_volume_names
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
 
@@ -136,22 +137,24 @@ def _decide_for_global_task(service: Service, task: Task, node: Node) -> Silence
 
 def _describe_tie(view: StoreView, service: Service, task: Task, node: Node) -> str:
     """Return why only this node can run the task, or ""."""
-    template = service.spec.task_template
-    names = pinned_volume_names(view, service, task, template)
-    locations = {name: ids for name in names if (ids := nodes_with_volume(view, name, service.id))}
-    locations |= locate_member_volumes(view, service)
+    group = TaskGroup(view, task, service.spec.task_template)
+    locations = {name: ids for name, ids in group.locality.volume_nodes.items() if ids}
+    locations |= locate_member_volumes(view, service)  # a sharer has only the node of its owner
     if any(ids != {node.id} for ids in locations.values()):
         return ""
 
-    if pin := find_task_affinity(view, service, task.slot, template, follows_volumes=bool(locations)).required:
+    if pin := group.affinity.required:
         return pin.reason if pin.node_id == node.id else ""
     if locations:
         return explain_volume_pinning(view, min(locations), (node.id,))
     if address := _find_static_address(service, task):
         return f"its static address {address} stays with {describe_nodes(view, (node.id,))}, until you remove that node"
-    if is_pinnable(service.spec) and not _has_other_eligible_node(view, service, node):
-        return f"its placement allows only {describe_nodes(view, (node.id,))}"
-    return explain_stranded_slot(view, service, task.slot)
+    if not is_pinnable(service.spec):
+        return ""  # as in Swarm, its successor waits instead
+
+    if reason := explain_missing_item(group, node):
+        return reason
+    return "" if has_other_node(group, node) else f"its placement allows only {describe_nodes(view, (node.id,))}"
 
 
 def _find_static_address(service: Service, task: Task) -> str:
@@ -192,13 +195,6 @@ def _is_starting_in_update(service: Service, task: Task) -> bool:
     if not service_policy(service).tracks_stable_version or service.canary_state:
         return False
     return task.settled_at is None and desired_replicas(service.spec.mode) == 1
-
-
-def _has_other_eligible_node(view: StoreView, service: Service, own: Node) -> bool:
-    templates = [member.spec.task_template for member in (service, *list_other_members(view, service))]
-    external = ExternalVolumeFilter(name for template in templates for name in external_volumes(template))
-    others = (node for node in view.all(Node) if node.id != own.id and external.accepts_node(NodeLoad(node)))
-    return any(all(node_satisfies_placement(node, template) for template in templates) for node in others)
 
 
 def _is_worth_keeping(view: StoreView, service: Service, task: Task, node: Node) -> bool:
