@@ -11,22 +11,24 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from common.model import EPOCH, Node, Service, Task, VolumePlacement, VolumeState
-from common.model.shared import Mount
 from common.specs.host_items import HostItem
 from common.text.sizes import format_size
-from manager.scheduling.scheduler.filters import node_filters_for_task, node_satisfies_placement
-from manager.scheduling.scheduler.host_items import count_missing_items, has_start_item, list_start_items
-from manager.scheduling.scheduler.pins import find_volume_anchor
+from manager.scheduling.scheduler.eligibility import (
+    MOVABLE,
+    TRANSIENT,
+    Eligibility,
+    TaskGroup,
+    VolumeGroup,
+)
+from manager.scheduling.scheduler.host_items import count_missing_items, list_start_items
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
-from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements, has_read_only_paths
-from manager.scheduling.scheduler.usage import compute_node_load
+from manager.scheduling.scheduler.usage import NodeLoad, compute_node_load
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.images.standby import lacks_standby_image
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volumes.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
 from manager.state.volumes.group_locations import find_socket_group_volumes
-from manager.state.volumes.idle_readers import find_failover_users
-from manager.state.volumes.sidecar_volumes import with_sidecar_members
 from manager.state.volumes.volume_lineage import find_replica_states, has_current_replica
 from manager.state.volumes.volumes import (
     find_stable_version_volumes,
@@ -39,66 +41,35 @@ from manager.store.base import StoreView
 DOWN_NODE_GRACE_PERIOD = timedelta(minutes=15)  # before a replica on a down node is replaced
 MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an automatic move tries a failed target again
 
+# A failover gets the data to a live node, even if a user must then provide a device or an image there. A pin on a ready node makes
+# the volume move on. `rank_failover_nodes` prefers the nodes without such obstacles.
+_TEMPORARY_FOR_FAILOVER = TRANSIENT | {Obstacle.PIN, Obstacle.HOST_ITEM, Obstacle.DECLARED_PLATFORM}
+# A replica protects the data even on a node that lacks something that a user can add.
+_TEMPORARY_FOR_REPLICA = _TEMPORARY_FOR_FAILOVER | {
+    Obstacle.READ_ONLY_PATH,
+    Obstacle.UNREPORTED_PATH,
+    Obstacle.EXTERNAL_VOLUME,
+}
+# A replica stays on a node with only these, even if another node has none.
+_TEMPORARY_FOR_SETTLED_REPLICA = TRANSIENT | {Obstacle.PIN, Obstacle.HOST_ITEM, Obstacle.UNREPORTED_PATH}
+
 
 def can_host_volumes(node: Node | None) -> bool:
     """Return whether the node is ready and active, and so can receive volumes."""
     return node is not None and node.status.is_in_service and node.spec.availability == "active"
 
 
-def satisfies_constraints(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
-    """Return whether the node satisfies the placement constraints of the services that fail over with the volume."""
-    return _satisfies_users(node, _find_failover_followers(view, placement))
+def _replica_eligibility(view: StoreView, placement: VolumePlacement) -> Eligibility:
+    return Eligibility(VolumeGroup(view, placement, with_idle_readers=False), _TEMPORARY_FOR_REPLICA)
 
 
-def _find_followers(view: StoreView, placement: VolumePlacement) -> list[tuple[Service, Mount]]:
-    """Return the services that run on the volume's primary."""
-    return with_sidecar_members(view, services_pinned_to_volume(view, placement.spec.name))
-
-
-def _find_failover_followers(view: StoreView, placement: VolumePlacement) -> list[tuple[Service, Mount]]:
-    return with_sidecar_members(view, find_failover_users(view, placement.spec.name))
-
-
-def _satisfies_users(node: Node, users: Iterable[tuple[Service, Mount]]) -> bool:
-    return all(node_satisfies_placement(node, service.spec.task_template) for service, _ in users)
+def failover_eligibility(view: StoreView, placement: VolumePlacement) -> Eligibility:
+    return Eligibility(VolumeGroup(view, placement, with_idle_readers=False), _TEMPORARY_FOR_FAILOVER)
 
 
 def can_be_primary(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
-    """Return whether all services that use the volume could follow it to the node. A replica needs only their constraints."""
-    return _can_users_follow(view, placement, node, _find_followers(view, placement))
-
-
-def _can_be_primary_without_idle_readers(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
-    return _can_users_follow(view, placement, node, _find_failover_followers(view, placement))
-
-
-def _can_users_follow(
-    view: StoreView, placement: VolumePlacement, node: Node, users: Sequence[tuple[Service, Mount]]
-) -> bool:
-    if not _suits_users(view, placement, node, users) or _lacks_item_of_primary(view, placement, node, users):
-        return False
-    return not find_volume_anchor(view, placement.spec.name, node.id)
-
-
-def _lacks_item_of_primary(
-    view: StoreView, placement: VolumePlacement, node: Node, users: Sequence[tuple[Service, Mount]]
-) -> bool:
-    """Return whether a move would take the users away from a device or an image that they need. Their constraints win."""
-    primary = view.get(Node, placement.primary)
-    if primary is None or primary.id == node.id or not _satisfies_users(primary, users):
-        return False
-    items = (item for service, _ in users for item in list_start_items(service))
-    return count_missing_items(node, (item for item in items if has_start_item(primary, item))) > 0
-
-
-def _suits_users(
-    view: StoreView, placement: VolumePlacement, node: Node, users: Sequence[tuple[Service, Mount]]
-) -> bool:
-    """Return whether the node satisfies the constraints of these users of the volume, and has their read-only host paths."""
-    if not _satisfies_users(node, users):
-        return False
-    requirements = find_volume_path_requirements(view, placement.spec.name, users)
-    return node.id == placement.primary or not any(each.find_lacking_path(node) for each in requirements)
+    """Return whether all services that use the volume could follow it to the node, once that accepts tasks."""
+    return Eligibility(VolumeGroup(view, placement), TRANSIENT).accepts(NodeLoad(node))
 
 
 def has_free_space(placement: VolumePlacement, node: Node) -> bool:
@@ -117,10 +88,11 @@ def replica_shortage_reason(view: StoreView, placement: VolumePlacement) -> str:
     """Return why the volume has fewer replica nodes than requested, or "" if it has enough."""
     if len(placement.replicas) >= placement.spec.copies:
         return ""
+    eligibility = _replica_eligibility(view, placement)
     by_reason: dict[str, list[str]] = {}
     for node in sorted(view.all(Node), key=node_name):
         if node.id != placement.primary and node.id not in placement.replicas:
-            by_reason.setdefault(_ineligibility_reason(view, placement, node), []).append(node_name(node))
+            by_reason.setdefault(_ineligibility_reason(eligibility, placement, node), []).append(node_name(node))
     if not by_reason:
         return "no other node is available for a replica"
     return (
@@ -129,12 +101,12 @@ def replica_shortage_reason(view: StoreView, placement: VolumePlacement) -> str:
     )
 
 
-def _ineligibility_reason(view: StoreView, placement: VolumePlacement, node: Node) -> str:
+def _ineligibility_reason(eligibility: Eligibility, placement: VolumePlacement, node: Node) -> str:
     if not node.status.is_in_service:
         return "not ready"
     if not can_host_volumes(node):
         return "paused or drained"
-    if not satisfies_constraints(view, placement, node):
+    if not eligibility.accepts(NodeLoad(node)):
         return "placement constraints not satisfied"
     return (
         "pending selection"
@@ -168,15 +140,11 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
     # The only manager comes last: if it fails, its replica cannot renew the primary's lease, so the writers are fenced.
     # Only a node that one of the volume's services cannot use is worse, such as one that lacks a read-only host path.
     manager_id = manager.id if (manager := find_sole_manager(view)) else ""
-    users = _find_followers(view, placement)
-    requirements = [*find_volume_path_requirements(view, placement.spec.name, users)]
+    eligibility = Eligibility(VolumeGroup(view, placement), _TEMPORARY_FOR_SETTLED_REPLICA)
 
     def excludes_user(id: str) -> bool:
         node = view.get(Node, id)
-        if node is None:
-            return False
-        lacks_path = any(each.is_known_to_lack_path(node) for each in requirements)
-        return lacks_path or not _satisfies_users(node, users)
+        return node is not None and not eligibility.accepts(NodeLoad(node))
 
     is_short = sum(id != manager_id and not excludes_user(id) for id in retained) < count
     new = [node.id for node in _rank_candidates(view, placement, retained, preferred)] if is_short else []
@@ -219,19 +187,21 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
     items = _list_user_items(view, group)
     candidates.sort(key=lambda node: count_missing_items(node, items))
 
-    requirements = [can_be_primary]
-    if any(_is_drained(view, p.primary) for p in group):
-        requirements.append(_can_be_primary_without_idle_readers)  # otherwise, the drain would stop the writers
-    for is_suitable in requirements:
+    attempts = [[VolumeGroup(view, p) for p in group]]
+    if any(_is_drained(view, p.primary) for p in group):  # idle readers must not make the drain stop the writers
+        attempts.append([VolumeGroup(view, p, with_idle_readers=False) for p in group])
+    for followers in attempts:
+        eligibilities = [Eligibility(each, TRANSIENT) for each in followers]
         for node in candidates:
-            if all(is_suitable(view, p, node) and (p.primary == node.id or _can_receive(view, p, node)) for p in group):
+            can_follow = all(each.accepts(NodeLoad(node)) for each in eligibilities)
+            if can_follow and all(p.primary == node.id or _can_receive(view, p, node) for p in group):
                 return node.id
     return ""
 
 
 def _list_user_items(view: StoreView, group: Iterable[VolumePlacement]) -> list[HostItem]:
     """Return the images and devices without which the services that follow these volumes cannot start."""
-    users = (service for placement in group for service, _ in _find_followers(view, placement))
+    users = (service for placement in group for service in VolumeGroup(view, placement).services)
     return [*{item for service in users for item in list_start_items(service)}]
 
 
@@ -252,11 +222,10 @@ def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> boo
     tasks = view.find(Task, "slot", f"{owner.service_id}.{owner.slot}")
     if service is None or not tasks:
         return True
-    if not has_read_only_paths(view, service, owner.slot, node):
-        return False
     newest = max(tasks, key=lambda task: task.created_at)
-    load = compute_node_load(view, node)
-    return all(each.accepts_node(load) for each in node_filters_for_task(newest, service.spec.task_template))
+    group = TaskGroup(view, newest, service.spec.task_template)
+    temporary = MOVABLE | {Obstacle.AVAILABILITY, Obstacle.PIN}  # `VolumeGroup` has the pins that stay after the move
+    return Eligibility(group, temporary).accepts(compute_node_load(view, node))
 
 
 def _shared_destinations(view: StoreView, placement: VolumePlacement) -> list[Node]:
@@ -318,9 +287,9 @@ def _linked_volumes(view: StoreView, group: Sequence[VolumePlacement]) -> Iterat
 def failover_candidates(view: StoreView, placement: VolumePlacement, ranks: Mapping[str, int]) -> Iterator[Node]:
     """Yield the nodes that have a replica and suit its services, newest data first. The `ranks` of `rank_failover_nodes` break ties."""
     replicas = find_replica_states(view, placement)
-    users = find_failover_users(view, placement.spec.name)
+    eligibility = failover_eligibility(view, placement)
     for id in sorted(replicas, key=lambda id: (replicas[id].snapshot_order(), ranks.get(id, 0), id), reverse=True):
-        if (node := view.get(Node, id)) is not None and _suits_users(view, placement, node, users):
+        if (node := view.get(Node, id)) is not None and eligibility.accepts(NodeLoad(node)):
             yield node
 
 
@@ -330,7 +299,7 @@ def _can_keep_replica(view: StoreView, placement: VolumePlacement, id: str) -> b
         node is None
         or node.spec.availability == "drain"
         or node.description.free_space == 0
-        or not satisfies_constraints(view, placement, node)
+        or not _replica_eligibility(view, placement).accepts(NodeLoad(node))
     ):
         return False
     return node.status.state == "ready" or view.now < node.updated_at + DOWN_NODE_GRACE_PERIOD
@@ -351,9 +320,8 @@ def _rank_candidates(
     """
     excluded = {placement.primary, *chosen}
     others = (node for node in view.all(Node) if node.id not in excluded and can_host_volumes(node))
-    eligible = [
-        node for node in others if has_free_space(placement, node) and satisfies_constraints(view, placement, node)
-    ]
+    eligibility = _replica_eligibility(view, placement)
+    eligible = [node for node in others if has_free_space(placement, node) and eligibility.accepts(NodeLoad(node))]
     holders = [node for id in excluded if (node := view.get(Node, id))]
     specs = [service.spec.task_template for service, _ in services_pinned_to_volume(view, placement.spec.name)]
     labels = {label for spec in specs for label in spread_labels(spec)}
