@@ -27,6 +27,7 @@ from common.model.policy import (
     Setter,
 )
 from common.model.recorded_reason import RecordedReason, record_reason
+from common.model.salvage import SalvagePlan
 from common.model.service_policy import ServicePolicy
 from common.model.shared import Driver, GenericResource, HealthConfig, Mount, Platform, Ulimit
 from common.model.web import RequestFailure, UpdateSuspicion, WebRoute
@@ -628,6 +629,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `synced_versions`: the spec versions whose tasks received files from a remote `watch` (manager/api/stacks/synced_files.py).
     - `pins_first_slot`: a Swarm service that was created with one replica, since 0.9.0 (manager/state/volumes/default_pins.py).
     - `platform`: the compose key, if the image has other platforms too. It restricts only new tasks, so it is no part of the spec.
+    - `salvage`: set for the job of `shoal volume salvage`.
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
@@ -674,5 +676,6 @@ class Service(Object, frozen=True, kw_only=True):
     synced_versions: list[int] = []
     pins_first_slot: bool = False
     platform: Platform | None = None
+    salvage: SalvagePlan | None = None
     updated_by: str = ""
     pending_delete: bool = False

@@ -14,6 +14,7 @@ from common.model.base import EPOCH, Object, Spec, Version
 from common.model.finishing import RequestDeadlines
 from common.model.network import Network
 from common.model.recorded_reason import RecordedReason, record_reason
+from common.model.salvage import SalvagePlan
 from common.model.service import PortConfig, TaskSpec
 from common.model.shared import GenericResource
 from common.model.stack import FilesGeneration
@@ -171,7 +172,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `has_credentials`: the assignments include registry credentials for the image.
     - `confined`: a user with the deploy role configured the service.
     - `foreign_images`: a confined task's images that are named after another stack, which may have built them on the node.
-    - `image_copies`, `former_services`: see `Service`.
+    - `image_copies`, `former_services`, `salvage`: see `Service`.
     - `fresh`: the container inherits nothing from its predecessor, as in scheduled runs.
     - `inherited_hostname`: the slot's entry in `Service.slot_hostnames`.
     - `preview_id`: the Preview that its service belongs to. The node labels the task's data with it.
@@ -216,6 +217,7 @@ class Task(Object, frozen=True, kw_only=True):
     foreign_images: tuple[str, ...] = ()
     image_copies: dict[str, str] | None = None
     former_services: tuple[tuple[str, int], ...] = ()
+    salvage: SalvagePlan | None = None
     fresh: bool = False
     preview_id: str = ""
     inherited_hostname: str = ""

@@ -75,6 +75,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "update_suspicion",
         "accepted_images",
         "image_copies",
+        "salvage",
         "uncopied_volumes",
         "former_services",
         "import_node",

@@ -303,6 +303,7 @@ class NodeAssignments:
                 inherited_hostname=_inherited_hostname(service, task),
                 image_copies=service.image_copies or None,
                 former_services=service.former_services,
+                salvage=service.salvage,
                 confined=service.spec.confined,
                 foreign_images=find_foreign_images(view, service, resolved.spec),
                 fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,
