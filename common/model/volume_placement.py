@@ -21,6 +21,8 @@ FAILOVER_NEVER = 100 * 365 * 86400 * 10**9  # a duration that never expires, so 
 # reboot. That promise lasts no longer, so this wait protects the primary even if a restored disk has forgotten the promise.
 OUTAGE_TIMEOUT_FACTOR = 5
 MAX_BACKUP_REPLICA_AGE = timedelta(minutes=5)  # a scheduled backup reads a replica that is at most this old
+MAX_REPLICATION_LAG = timedelta(minutes=3)  # same threshold as packaging/monitoring
+MAX_DUMP_LAG = timedelta(minutes=30)  # for volumes with a pre-copy hook, which are synced less often
 BACKUP_ERROR_PREFIX = "backup: "  # distinguishes errors of backups in `VolumeState.error`
 
 
@@ -62,6 +64,12 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     @property
     def has_manual_failover(self) -> bool:
         return self.failover_after >= FAILOVER_NEVER
+
+    @property
+    def max_lag(self) -> timedelta:
+        """Return the lag beyond which `status` reports a problem, and no replica is promoted automatically."""
+        allowance = MAX_DUMP_LAG if self.pre_copy else MAX_REPLICATION_LAG
+        return allowance + timedelta(seconds=self.every // SECOND)
 
 
 SEPARATE_FOR_PAUSE = "pause"  # one pause for all volumes would exceed the limit
@@ -106,12 +114,16 @@ class FailoverWait(Spec, frozen=True, kw_only=True):
     - `blocker`: why no failover will follow, and what a user can do about it.
     - `awaited_node`: the ID of a replica's node that has only just connected.
     - `promising_node`: the ID of a replica's node that has promised the primary not to take over yet.
+    - `extension_reason`: why `timeout` is longer than declared, as in "its syncs were failing".
+    - `outdated_volume`: the name of the volume whose replica lacks too many writes, if that is the `blocker`.
     """
 
     timeout: int = 0
     blocker: str = ""
     awaited_node: str = ""
     promising_node: str = ""
+    extension_reason: str = ""
+    outdated_volume: str = ""
 
 
 class FailoverRequest(Spec, frozen=True, kw_only=True):
@@ -140,6 +152,19 @@ class DivergedReplica(Spec, frozen=True, kw_only=True):
     forked_at: datetime = EPOCH
 
 
+class ReplicaLag(Spec, frozen=True, kw_only=True):
+    """Holds the primary's report about a replica that may have fallen behind (worker/storage/replication/lag.py).
+
+    - `at`: the replica may lack all writes from its snapshot until this time, or none if it is EPOCH. Both are on the primary's clock.
+    - `is_failing`: its syncs have failed for longer than an outage of the primary would explain.
+    - `is_unreachable`: they fail because its node does not respond to the primary.
+    """
+
+    at: datetime = EPOCH
+    is_failing: bool = False
+    is_unreachable: bool = False
+
+
 class VolumeState(Spec, frozen=True, kw_only=True):
     """Holds a node's report about a volume. If all fields are defaults, the node has no data for it.
 
@@ -162,6 +187,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `writer_killed_at`: when the primary last killed a task that fencing had suspended, in this epoch.
     - `accepted_timeout_change`: the `at` of the placement's `timeout_change`, once the primary fences its tasks by the new timeout.
     - `promise_seconds`: the node has promised the primary not to promote its replica, for at most this long.
+    - `replica_lags`: set by the primary, by node ID. It omits the replicas that sync normally.
     """
 
     epoch: int = msgspec.field(name="Number", default=0)
@@ -184,6 +210,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     accepted_timeout_change: datetime = EPOCH
     promise_seconds: int = 0
     backup_waits_for: str = ""
+    replica_lags: dict[str, ReplicaLag] = {}
 
     def snapshot_order(self) -> tuple[int, datetime]:
         """Return a key that sorts replicas from the oldest data to the newest."""
@@ -249,6 +276,8 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `timeout_change`: set until the primary has accepted a shorter `failover_after`.
     - `failover_wait`: set while the primary is unreachable and the volume has not failed over. Nodes do not receive it.
     - `failover_request`: set until the volume fails over or the primary returns. Nodes do not receive it.
+    - `unreachable_replicas`: since when the primary has not reached a replica's node that the managers do reach, by node ID. An entry
+      outlives its replica for a while, so that the node is not chosen again. Nodes do not receive it.
     - `includes_inner_volumes`: applies whenever the volume starts empty (common/specs/inner_volumes.py). It never changes.
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
     - `tracks_lineage`: the manager adopts the lineages and epochs that nodes report. It is also set only in assignments.
@@ -289,6 +318,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     timeout_change: TimeoutChange | None = None
     failover_wait: FailoverWait | None = None
     failover_request: FailoverRequest | None = None
+    unreachable_replicas: dict[str, datetime] = {}
 
     @property
     def reboot_allowance(self) -> float:

@@ -36,6 +36,7 @@ def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumeP
         writer_images=[],
         failover_wait=None,
         failover_request=None,
+        unreachable_replicas={},
         backed_up_at=EPOCH,
         backups_by_node={},
         losses=[VolumeLoss(epoch=loss.epoch) for loss in placement.losses],

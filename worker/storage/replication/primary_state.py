@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Container
 from dataclasses import dataclass, field
 
 from common.model.volume_placement import VolumeMoveReport
 from worker.storage.replication.catch_up_group import CatchUpGroup
+from worker.storage.replication.lag import ReplicaLagTracker
 from worker.storage.replication.schedule import VolumeSyncSchedule
 from worker.storage.replication.sync import VolumeSyncHistory
 
@@ -26,6 +28,8 @@ class PrimaryVolumeState:
     move: VolumeMoveReport = field(default_factory=VolumeMoveReport)
     catch_ups: CatchUpGroup | None = None  # while the sync loop runs
     catch_up_errors: dict[str, str] = field(default_factory=dict)  # by node ID, until its replica is updated
+    unreachable_replicas: Container[str] = ()  # the node IDs, which the sync loop keeps current
+    lags: ReplicaLagTracker = field(default_factory=ReplicaLagTracker)
 
     def is_catching_up(self, node_id: str) -> bool:
         return self.catch_ups is not None and self.catch_ups.is_busy(node_id)

@@ -46,6 +46,7 @@ from worker.storage.replication.delivery import (
     describe_replica_failure,
 )
 from worker.storage.replication.history_query import create_history_route, fetch_primary_history
+from worker.storage.replication.lag import LAG_POLL_INTERVAL
 from worker.storage.replication.memory_workspace import MemoryWorkspaces
 from worker.storage.replication.move_readiness import move_phase_after_sync
 from worker.storage.replication.primary_state import PrimaryVolumeState
@@ -157,6 +158,8 @@ class VolumeReplicator:
             self._has_replicated_volumes.set()
         else:
             self._has_replicated_volumes.clear()
+        for name in {*own, *self._primaries}:
+            self._primaries[name].lags.set_placement(own.get(name), time.monotonic(), datetime.now(UTC))
         self.replica_readers.interrupt_unless(self._can_lock_replica)
         self._reconcile_needed.set()
         self._placements_changed.fire(None)
@@ -196,7 +199,7 @@ class VolumeReplicator:
                 state = replace(
                     state, slow_path=primary.history.is_slow_path, sync_seconds=primary.schedule.stretched_interval
                 )
-            state = replace(state, writer_killed_at=record.writer_killed_at)
+            state = replace(state, writer_killed_at=record.writer_killed_at, replica_lags=primary.lags.report)
             return replace(state, epoch=record.epoch, size=primary.size, move=self._move_report(name))
         if name in self._volumes.being_restored and (placement := self._own_placement(name)):
             return replace(state, epoch=placement.epoch)  # a report of no data would trigger a failover
@@ -390,7 +393,7 @@ class VolumeReplicator:
                 await self._use_memory_if_disk_is_short(placement.spec.name)
             sync = self._create_sync(placement, node_ids, blocks_services=blocks_services)
             async with nullcontext() if blocks_services else attempt_duty(Duty.VOLUME_SYNC, placement.spec.name):
-                return await self._run_and_record(sync, placement.spec)
+                return await self._run_and_record(sync, placement.spec, node_ids)
 
     async def _use_memory_if_disk_is_short(self, name: str) -> None:
         state = self._primaries[name]
@@ -454,9 +457,12 @@ class VolumeReplicator:
             self._report_move_phase(placement, phase)
         self.changed.set()
 
-    async def _run_and_record(self, sync: VolumeSync, spec: VolumePlacementSpec) -> VolumeSyncResult:
+    async def _run_and_record(
+        self, sync: VolumeSync, spec: VolumePlacementSpec, node_ids: Sequence[str]
+    ) -> VolumeSyncResult:
         state = self._primaries[spec.name]
         started = time.monotonic()
+        state.lags.record_attempt(node_ids, started)
         try:
             result = await sync.run()
         except BaseException:
@@ -469,6 +475,8 @@ class VolumeReplicator:
 
         state.schedule.record_success(spec, started, time.monotonic(), sync.cost, is_idle=result.is_idle)
         state.size = result.size
+        updated = {*node_ids}.difference(sync.failed, sync.deferred)
+        state.lags.record_success(updated, started, result.signature if result.is_idle and not spec.pre_copy else None)
         return result
 
     def consistent_replicas(self, name: str) -> Sequence[tuple[str, str]]:
@@ -526,6 +534,7 @@ class VolumeReplicator:
             group.create_task(run_with_restarts("replication helpers", self._helpers.run), name="replication helpers")
             group.create_task(run_with_restarts("volume sizes", self._poll_sizes), name="volume sizes")
             group.create_task(run_with_restarts("sync caches", self._poll_caches), name="sync caches")
+            group.create_task(run_with_restarts("replica lags", self._poll_lags), name="replica lags")
             watcher = self.roles.inventory.project_volumes
             group.create_task(run_with_restarts("project volumes", watcher.run), name="project volumes")
             await run_with_restarts("volume replication", self._run_volume_tasks)
@@ -567,6 +576,7 @@ class VolumeReplicator:
                 run_catch_up = partial(self._run_catch_up, name, reachability)
                 catch_ups = CatchUpGroup(group, partial(self._create_catch_up, name), run_catch_up)
                 state.catch_ups = catch_ups
+                state.unreachable_replicas = reachability.unreachable
                 while True:
                     await self._sync_and_wait(name, catch_ups, reachability)
         finally:
@@ -735,6 +745,33 @@ class VolumeReplicator:
             history = await self._fetch_primary_history(placement)
         if self._placements.get(placement.spec.name) is placement:  # the volume may have failed over to this replica
             await self.roles.drop_replica(placement, history)
+
+    async def _poll_lags(self) -> None:
+        """Report the replicas that fall behind. A sync loop cannot, because its sync may hang."""
+        while True:
+            await self._has_replicated_volumes.wait()
+            await asyncio.sleep(LAG_POLL_INTERVAL)
+            for name, placement in self._placements.items():
+                if self._has_replicas(name):
+                    await self._update_lags(placement)
+
+    async def _update_lags(self, placement: VolumePlacement) -> None:
+        name = placement.spec.name
+        state = self._primaries[name]
+        signature = None
+        if state.lags.needs_signature(placement, time.monotonic()):
+            with suppress(ShoalError, OSError):  # the volume then counts as changed
+                signature = await asyncio.to_thread(compute_tree_signature, Path(self._volumes.get(name).mountpoint))
+
+        if state.lags.update(
+            placement,
+            time.monotonic(),
+            datetime.now(UTC),
+            unreachable=state.unreachable_replicas,
+            has_error=bool(state.describe_errors()),
+            signature=signature,
+        ):
+            self.changed.set()
 
     async def _poll_caches(self) -> None:
         """Stop tracking the volumes that are no longer replicated from this node, and remove shadows that only take up space."""
