@@ -129,6 +129,7 @@ VOLUME = {
     "restore": CommandEntry(f"{_V}.backup:restore", "Restore a backup to a new volume"),
     "revert": CommandEntry(f"{_V}.losses:revert", "Switch a volume back to data that was set aside"),
     "rm": CommandEntry(f"{_V}.manage:rm", "Remove volumes"),
+    "salvage": CommandEntry(f"{_V}.salvage:salvage", "Run a service on a copy of data that was set aside"),
     "snapshots": CommandEntry(f"{_V}.backup:snapshots", "List volume backups"),
     "target": CommandEntry(_with_aliases(TARGET, create="add", list="ls", remove="rm"), "Manage backup targets"),
 }

@@ -7,3 +7,4 @@ is lost. If that client disconnects, it gets the end of its input and keeps runn
 ONE_OFF_LABEL = "shoal.one-off"
 ATTACHED, DETACHED = "attached", "detached"
 COPIES_FILES_LABEL = "shoal.one-off.copies-files"  # on a container whose client downloads files after it has exited
+SALVAGE_LABEL = "shoal.one-off.salvage"  # on a container that stops with its client (common/model/salvage.py)

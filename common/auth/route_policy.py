@@ -279,6 +279,7 @@ POST   /shoal/v1/cluster/volumes/{name}/ack                              manager
 POST   /shoal/v1/cluster/volumes/{name}/choose                           managers
 POST   /shoal/v1/cluster/volumes/{name}/move                             managers
 POST   /shoal/v1/cluster/volumes/{name}/revert                           managers
+POST   /shoal/v1/cluster/volumes/{name}/salvage                          managers
 GET    /shoal/v1/cluster/status                      deploy view         managers
 GET    /shoal/v1/cluster/watch                       deploy view         managers
 

@@ -38,6 +38,16 @@ class VolumeLossJson(TypedDict):
     Next: str
 
 
+class SalvageJobJson(TypedDict):
+    """Describes the response of POST /cluster/volumes/{name}/salvage. `OtherMounts` lists the paths that get no copy."""
+
+    Job: str
+    Service: str
+    Node: str
+    Copies: list[str]
+    OtherMounts: list[str]
+
+
 class RunningBackupJson(TypedDict):
     Since: Timestamp
     Percent: int

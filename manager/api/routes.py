@@ -52,6 +52,7 @@ from manager.api.status.usage import UsageHistoryApi
 from manager.api.status.watch import ClusterWatchApi
 from manager.api.status.web_history import WebHistoryApi
 from manager.api.volumes.remote_volumes import RemoteVolumesApi
+from manager.api.volumes.salvage import VolumeSalvageApi
 from manager.api.volumes.slot_pins import SlotPinsApi
 from manager.api.volumes.volume_choice import VolumeChoiceApi
 from manager.api.volumes.volume_losses import VolumeLossesApi
@@ -117,6 +118,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         VolumesApi,
         VolumeChoiceApi,
         VolumeLossesApi,
+        VolumeSalvageApi,
         VolumeRestoresApi,
         ComposeImportsApi,
         SlotPinsApi,

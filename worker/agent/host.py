@@ -26,7 +26,7 @@ from worker.agent.containers.files import TaskSecretConfigFiles
 from worker.agent.containers.hooks import POST_START_EVENT, LifecycleHooks
 from worker.agent.containers.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.containers.naming import claim_container_name
-from worker.agent.containers.one_off import end_input_if_abandoned, wait_for_claim
+from worker.agent.containers.one_off import release_if_abandoned, wait_for_claim
 from worker.agent.containers.shared_namespaces import (
     SharedNamespaces,
     find_owner_services,
@@ -46,6 +46,7 @@ from worker.agent.readiness.unix_sockets import list_socket_mounts
 from worker.agent.readiness.web_port import default_web_port
 from worker.agent.status.description import describe_local_node
 from worker.agent.volumes.anonymous_volumes import SlotAnonymousVolumes
+from worker.agent.volumes.salvage import SalvageVolumes
 from worker.agent.volumes.slot_volume_retention import SlotVolumeRetention
 from worker.agent.volumes.task_volumes import TaskVolumes
 from worker.agent.volumes.volumes_from import resolve_volumes_from
@@ -99,6 +100,7 @@ class EngineTaskHost:
         self._manual_stops = ManualStopHandler(self.hooks)
         self._slot_volumes = SlotAnonymousVolumes(self.containers, self.volumes)
         self._retention = SlotVolumeRetention(self.containers, self.volumes)
+        self._salvage = SalvageVolumes(self.volumes, self.task_volumes.is_service_active)
         self._files = TaskSecretConfigFiles(self.settings.state / "tasks")
         self._project_mounts = ProjectMountPreparer(self.images, self.volumes, self.synced_mounts)
         self._namespaces = SharedNamespaces(self.containers, None if self.settings.dev else self._is_ready_to_share)
@@ -127,8 +129,9 @@ class EngineTaskHost:
                 self._files.remove(task_id)
         for id in self._container_ids.values():
             self.hooks.fail_if_interrupted(self.containers.get(id))
-            await end_input_if_abandoned(self.containers, self.containers.get(id))
+            await release_if_abandoned(self.containers, self.containers.get(id))
         await self._retention.recover()
+        await self._salvage.recover(self._container_ids)
         return {task_id: self._inspect(id) for task_id, id in self._container_ids.items()}
 
     async def create_container(self, task: Task, assignments: Assignments) -> ObservedContainer:
@@ -152,15 +155,16 @@ class EngineTaskHost:
         inherited = self._slot_volumes.find_inherited_storage(task, assignments)
         files = self._files.write(task, assignments, node)
         try:
-            container = await self.containers.create(
-                task_name(task),
-                translate.container_config(task, context),
-                host_config,
-                translate.networking_config(task),
-                files,
-                inherited,
-                has_startup_probes=runtime_policy(task.service_annotations).guards_updates,
-            )
+            async with self._salvage.prepare(task, host_config.mounts) as mounts:
+                container = await self.containers.create(
+                    task_name(task),
+                    translate.container_config(task, context),
+                    msgspec.structs.replace(host_config, mounts=mounts),
+                    translate.networking_config(task),
+                    files,
+                    inherited,
+                    has_startup_probes=runtime_policy(task.service_annotations).guards_updates,
+                )
         except BaseException:
             self._files.remove(task.id)
             raise
@@ -307,6 +311,7 @@ class EngineTaskHost:
         self._created_versions.pop(task_id, None)
         self._restore_errors.pop(task_id, None)
         self._files.remove(task_id)
+        await self._salvage.remove(task_id)
 
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
         """Follow the engine's events. If the subscription falls behind, rescan all containers."""

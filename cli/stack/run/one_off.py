@@ -30,7 +30,7 @@ _LOST_NODE_REASONS = (StopReason.NODE_DOWN, StopReason.NODE_REMOVED, StopReason.
 
 
 @contextmanager
-def _exiting_on_sigterm() -> Iterator[None]:
+def exiting_on_sigterm() -> Iterator[None]:
     """Make a SIGTERM that is not forwarded to the command unwind the stack, as SIGINT does."""
     previous = signal.signal(signal.SIGTERM, lambda signum, _: sys.exit(128 + signum))
     try:
@@ -39,7 +39,7 @@ def _exiting_on_sigterm() -> Iterator[None]:
         signal.signal(signal.SIGTERM, previous)
 
 
-@_exiting_on_sigterm()
+@exiting_on_sigterm()
 def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions, files: OneOffFiles) -> int:
     """Return the command's exit code. Raises CliError if it cannot start, or if its files cannot be copied.
 

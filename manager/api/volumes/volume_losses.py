@@ -55,7 +55,7 @@ def revert_volume(view: StoreView, name: str, request: RevertVolumeRequest) -> S
     Colocated volumes that lost data on the same node are reverted too, so that they stay consistent. The others move there.
     """
     placement = require_volume_placement(view, name)
-    chosen = _select_set_aside_volume(view, placement, request)
+    chosen = select_set_aside_volume(view, placement, request)
     node, is_latest_loss = require_object(view, Node, chosen.node_id), chosen == _latest_abandoned_data(view, placement)
     changes = []
     for member in colocated_volumes(view, placement):
@@ -76,7 +76,7 @@ def _revertible_losses(placement: VolumePlacement) -> list[VolumeLoss]:
     return [loss for loss in placement.losses if not loss.killed_writer]
 
 
-def _select_set_aside_volume(
+def select_set_aside_volume(
     view: StoreView, placement: VolumePlacement, request: RevertVolumeRequest
 ) -> SetAsideVolume:
     name = placement.spec.name

@@ -18,7 +18,7 @@ ABANDONED_RETENTION = timedelta(days=1)
 
 
 def is_abandoned_job(view: StoreView, service: Service) -> bool:
-    if service.spec.labels.get(ONE_OFF_LABEL) != ATTACHED:
+    if service.spec.labels.get(ONE_OFF_LABEL) != ATTACHED or service.salvage:  # a copy of data has no result to keep
         return False
     return any(map(_has_run_and_ended, view.find(Task, "service", service.id)))
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from manager.store.base import StoreView
 
 MAX_LOSSES = 20  # per volume; the oldest are dropped
 _SET_ASIDE_EPOCH = re.compile(r"\.before-(\d+)(-\d+)?$")
+_GROUP_FAILOVER_SPREAD = timedelta(seconds=10)  # between the loss records of volumes that fail over together
 _TIME_FORMAT = "%Y-%m-%d %H:%M:%S UTC"
 
 
@@ -164,6 +165,47 @@ def find_abandoned_data(view: StoreView, placement: VolumePlacement, loss: Volum
     return min(candidates)[1] if candidates else None
 
 
+def find_set_aside_with(
+    view: StoreView, placement: VolumePlacement, aside: SetAsideVolume, other: VolumePlacement
+) -> SetAsideVolume | None:
+    """Return the data of the `other` volume that was set aside in the same failover as `aside`, if any.
+
+    The times of the losses decide. Once those are acknowledged, only the order and the names of the set-aside volumes are left.
+    """
+    if other.id == placement.id:
+        return aside
+
+    lost_at = _find_loss_times(view, placement).get(aside)
+    other_times = _find_loss_times(view, other)
+    candidates = _list_set_aside_on(other, aside.node_id)
+    if lost_at is not None:
+        for candidate in candidates:
+            if candidate in other_times and abs(other_times[candidate] - lost_at) <= _GROUP_FAILOVER_SPREAD:
+                return candidate
+
+    own = _list_set_aside_on(placement, aside.node_id)
+    if len(own) == len(candidates):
+        match: SetAsideVolume | None = candidates[own.index(aside)]
+    else:
+        match = next((each for each in candidates if _set_aside_epoch(each) == _set_aside_epoch(aside)), None)
+    is_other_failover = lost_at is not None and match in other_times
+    return None if is_other_failover else match
+
+
+def _find_loss_times(view: StoreView, placement: VolumePlacement) -> dict[SetAsideVolume, datetime]:
+    return {aside: loss.at for loss in placement.losses if (aside := find_abandoned_data(view, placement, loss))}
+
+
+def _list_set_aside_on(placement: VolumePlacement, node_id: str) -> list[SetAsideVolume]:
+    """Return the node's set-aside volumes, oldest first."""
+    return sorted((each for each in list_set_aside_volumes(placement) if each.node_id == node_id), key=_set_aside_epoch)
+
+
+def _set_aside_epoch(aside: SetAsideVolume) -> int:
+    match = _SET_ASIDE_EPOCH.search(aside.name)
+    return int(match[1]) if match else 0
+
+
 def describe_volume_loss(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> str:
     """Describe which data the volume continued with, why, and where the missing data is."""
     name, location = placement.spec.name, _describe_abandoned_data(view, placement, loss)
@@ -208,10 +250,11 @@ def suggest_loss_remedy(view: StoreView, placement: VolumePlacement, loss: Volum
         return "no restore is needed: `shoal volume ls --cluster` shows the state of the failover"
     if view.get(Node, placement.primary) is None and needs_restore_if_lost(view, placement):
         return describe_restore_wait(view, placement)
+    salvage = f"read the lost writes with `shoal volume salvage {name}`"
     if find_abandoned_data(view, placement, loss):
-        return f"switch back to that data with `shoal volume revert {name}`, or {accept}"
+        return f"{salvage}, switch back to that data with `shoal volume revert {name}`, or {accept}"
     if (node := view.get(Node, loss.node_id)) and node.status.state != "ready":
-        return f"start {loss.node_name} and switch back with `shoal volume revert {name}`, or {accept}"
+        return f"start {loss.node_name} and {salvage} or switch back with `shoal volume revert {name}`, or {accept}"
     if restore := _suggest_backup(name, loss):
         return f"{restore}, or {accept}"
     return accept

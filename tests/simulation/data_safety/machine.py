@@ -16,10 +16,11 @@ from msgspec.structs import replace
 
 from common.errors import ShoalError, Unavailable
 from common.ids import random_hex_id
-from common.model import NodeDescription, Task, TaskState, VolumePlacement, VolumeState
+from common.model import NodeDescription, Service, Task, TaskState, VolumePlacement, VolumeState
 from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
 from tests.harness.storage import create_quiescer
+from worker.agent.volumes.salvage import SalvageVolumes
 from worker.agent.volumes.task_volumes import TaskVolumes
 from worker.agent.volumes.volume_removal import VolumeRemover
 from worker.host.events import EventBus
@@ -123,6 +124,21 @@ class SimulatedMachine:
     def read_stored_rows(self) -> set[int]:
         """Return the rows in any volume or replica on the disk."""
         return {int(row) for path in self.disk.rglob(ROWS_FILE) for row in path.read_text().split()}
+
+    async def salvage(self, job: Service) -> None:
+        def read_files() -> dict[Path, str]:
+            return {path: path.read_text() for path in self.disk.rglob(ROWS_FILE)}
+
+        before = read_files()
+        copies = SalvageVolumes(self.volumes, lambda _: True)
+        task = Task(id="salvage", service_id=job.id, salvage=job.salvage)
+        async with copies.prepare(task, job.spec.task_template.container_spec.mounts) as mounts:
+            original = Path(self.volumes.get(job.salvage.mounts[0].copy_of).mountpoint) / ROWS_FILE
+            copy = Path(self.volumes.get(mounts[0].source).mountpoint) / ROWS_FILE
+            assert read_files().get(copy) == before.get(original), "the copy differs from the set-aside data"
+            copy.write_text("")
+        await copies.remove(task.id)
+        assert read_files() == before, "a salvage has changed other data, or left its copy behind"
 
     def describe(self, base: NodeDescription) -> NodeDescription:
         return self._task_volumes.describe(self._remover.describe(replace(base, from_backup=False)))

@@ -20,12 +20,24 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Conflict, NotFound
-from common.model import EPOCH, Deployment, Node, Service, Task, TaskState, Volume, VolumePlacement
+from common.model import (
+    EPOCH,
+    Deployment,
+    Network,
+    NetworkSpec,
+    Node,
+    Service,
+    Task,
+    TaskState,
+    Volume,
+    VolumePlacement,
+)
 from common.protocol.cluster_backup import ClusterBackupContent
 from common.protocol.wire import Assignments
 from manager.api.backups.backup_targets import check_restore_destination, promote_restored_volume
+from manager.api.volumes.salvage import SalvageVolumeRequest, build_salvage_job
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
-from manager.api.volumes.volume_losses import RevertVolumeRequest, revert_volume
+from manager.api.volumes.volume_losses import RevertVolumeRequest, revert_volume, select_set_aside_volume
 from manager.api.volumes.volumes import move_volume
 from manager.auth.ca.removal import node_removal_changes
 from manager.dispatcher.volume_placements import volume_placement_for_node
@@ -35,6 +47,7 @@ from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.removal.teardown import plan_stack_removal
 from manager.stacks.revisions import deployment_from_revision, find_stack, get_stack_revision
+from manager.state.overlay_view import UncommittedChangesView
 from manager.state.references import find_references
 from manager.state.removal.node_data import record_node_losses
 from manager.state.tasks.specs import task_spec
@@ -310,7 +323,24 @@ class SimulatedDatabaseCluster:
     def move(self, node: str) -> bool:
         return self._request(lambda: move_volume(self.view, VOLUME, self.machines[node].node_id))
 
+    def salvage(self) -> bool:
+        """Write to a copy of the set-aside data and remove it, which must change no other data."""
+        request = SalvageVolumeRequest()
+        view = UncommittedChangesView(self.view)
+        view.put(Network(id="none", spec=NetworkSpec(name="none", driver="null", scope="swarm")))
+        try:
+            job, response = build_salvage_job(view, Vault(CLUSTER_KEY), "salvage", VOLUME, request)
+        except (Conflict, NotFound):
+            return False
+        node_id = select_set_aside_volume(self.view, self.placement, request).node_id
+        machine = next((each for each in self.machines.values() if each.node_id == node_id and each.is_on), None)
+        if machine is None or response["Copies"][0] not in machine.volumes.names():
+            return False
+        self._run(machine.salvage(job))
+        return True
+
     def revert(self) -> bool:
+        self.salvage()  # as the loss report suggests
         return self._request(lambda: revert_volume(self.view, VOLUME, RevertVolumeRequest()))
 
     def choose(self, node: str, *, empty: bool) -> bool:

@@ -53,7 +53,7 @@ CHANGING = {
     "env unset": "A",
     "env import": "compose.env",
     "volume restore": "--in-place data",
-    "volume revert": "data",
+    **dict.fromkeys(("volume revert", "volume salvage"), "data"),
 }
 # The other commands that delete, revoke or stop something.
 DELETING = {

@@ -11,7 +11,7 @@ ack add apply approve attach backup build check choose commit completion connect
 disable disconnect down enable exec export follow forget gc help import init join kill leave load login logout maintenance migrate
 pause port-forward promote prune pull push recover remove rename renew repin restart restore revert rm rollback rotate-key
 rotate-keys run save scale search set start stop sync tag take-over test unlock unpause unset up update upgrade use verify wait
-watch move replace-key rmi strict download files rotate cancel
+watch move replace-key rmi strict download files rotate cancel salvage
 """.split()  # noqa: SIM905
 
 

@@ -64,6 +64,7 @@ import manager.api.stacks.connect
 import manager.api.stacks.followed_name
 import manager.api.stacks.stack_removal
 import manager.api.status.summaries
+import manager.api.volumes.salvage
 import manager.api.volumes.volume_choice
 import manager.api.volumes.volume_losses
 import manager.api.volumes.volumes
@@ -492,6 +493,7 @@ API: dict[str, Any] = {
     "preview defaults label": manager.validation.preview_limits._AppliedDefaults,
     "stack removal request": manager.api.stacks.stack_removal.StackRemovalRequest,
     "volume move request": manager.api.volumes.volumes.MoveVolumeRequest,
+    "volume salvage request": manager.api.volumes.salvage.SalvageVolumeRequest,
     "volume revert request": manager.api.volumes.volume_losses.RevertVolumeRequest,
     "volume settings request": manager.api.volumes.volumes.VolumeSettingsRequest,
     "cluster backup schedule request": common.protocol.cluster_recovery.SetBackupScheduleRequest,

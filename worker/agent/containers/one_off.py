@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 from common.aio.timeouts import wait_event
 from common.errors import Conflict, NotFound, Unavailable
-from common.one_off import ATTACHED, ONE_OFF_LABEL
+from common.one_off import ATTACHED, ONE_OFF_LABEL, SALVAGE_LABEL
 from worker.engine.container.container import Container
 from worker.engine.container.record import ContainerState
 from worker.engine.containers import ContainerManager
@@ -59,12 +59,19 @@ async def _release(containers: ContainerManager, container: Container, *, has_ex
     async with container.lock:
         pass  # let a start in progress finish
     if container.running and not has_exited and not container.was_interrupted:
-        await containers.end_input(container.id)
+        await _handle_lost_client(containers, container)
     else:
         await containers.stop_permanently(container.id)
 
 
-async def end_input_if_abandoned(containers: ContainerManager, container: Container) -> None:
-    """End the input of a one-off command whose client lost its connection when the daemon stopped."""
+async def release_if_abandoned(containers: ContainerManager, container: Container) -> None:
+    """Handle a one-off command whose client lost its connection when the daemon stopped."""
     if _requires_claim(container) and container.running and not container.claimed.is_set():
+        await _handle_lost_client(containers, container)
+
+
+async def _handle_lost_client(containers: ContainerManager, container: Container) -> None:
+    if SALVAGE_LABEL in container.labels:
+        await containers.stop_permanently(container.id)  # it is a server, which would never exit
+    else:
         await containers.end_input(container.id)

@@ -15,7 +15,7 @@ HOSTNAME_LENGTH = 12  # like Docker's default, which applications recognize as a
 
 
 def derive_slot_hostname(task: Task) -> str:
-    slot_name = task.name.rpartition(".")[0]
+    slot_name = task.salvage.slot_name if task.salvage else task.name.rpartition(".")[0]
     return hashlib.sha256(slot_name.encode()).hexdigest()[:HOSTNAME_LENGTH]
 
 

@@ -38,6 +38,7 @@ from common.specs.volume_labels import PLACEMENT_LABELS
 from worker.agent.containers import hooks, naming
 from worker.agent.containers.compose_project import compose_labels
 from worker.agent.containers.shared_namespaces import defer_shared_namespaces
+from worker.agent.containers.slot_hostname import derive_slot_hostname
 from worker.agent.containers.templates import TaskTemplateContext, service_name, task_name
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
@@ -53,7 +54,7 @@ def container_config(task: Task, context: TaskTemplateContext) -> ContainerConfi
     spec = container_spec(task)
     return ContainerConfig(
         image=spec.image,
-        hostname=context.expand(spec.hostname),
+        hostname=_hostname(task, context),
         domainname=spec.domainname,
         user=spec.user,
         env=[*map(context.expand, spec.env), *generic_resource_env(task.assigned_generic_resources)],
@@ -69,6 +70,14 @@ def container_config(task: Task, context: TaskTemplateContext) -> ContainerConfi
         stop_timeout=None if spec.stop_grace_period is None else -(-spec.stop_grace_period // SECOND),
         exposed_ports={_port_name(port): {} for port in task.endpoint_ports},
     )
+
+
+def _hostname(task: Task, context: TaskTemplateContext) -> str:
+    """A salvage task has the name of the service's own task, because an application may name its files after it."""
+    hostname = context.expand(container_spec(task).hostname)
+    if not hostname and task.salvage and task.salvage.slot_name:
+        return derive_slot_hostname(task)
+    return hostname
 
 
 def port_bindings(task: Task) -> dict[str, list[PortBinding] | None]:
@@ -152,6 +161,8 @@ def host_config(task: Task, context: TaskTemplateContext) -> HostConfig:
         **{name: getattr(spec, name) for name in _PASSTHROUGH_FIELDS},
         annotations=spec.annotations | naming.container_name_annotation(spec) | hooks.hook_annotations(spec),
     )
+    if task.salvage and (hostname := _hostname(task, context)):  # without a network, it would not resolve
+        config = msgspec.structs.replace(config, extra_hosts=[f"{hostname}:127.0.0.1"])
     if task.preview_id:
         config = _with_low_priority(config)
     config = defer_shared_namespaces(config)

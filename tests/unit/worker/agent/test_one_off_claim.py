@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from common.errors import Unavailable
-from common.one_off import ATTACHED, ONE_OFF_LABEL
+from common.one_off import ATTACHED, ONE_OFF_LABEL, SALVAGE_LABEL
 from tests.harness import virtual_time
-from worker.agent.containers.one_off import CLAIM_TIMEOUT, claim_container, wait_for_claim
+from worker.agent.containers.one_off import CLAIM_TIMEOUT, claim_container, release_if_abandoned, wait_for_claim
 
 
 def test_node_waits_only_while_the_upload_makes_progress() -> None:
@@ -50,3 +50,13 @@ async def test_only_an_undisturbed_command_outlives_its_client(situation: str, i
 
     assert containers.stop_permanently.called == is_stopped
     assert containers.end_input.called != is_stopped
+
+
+@pytest.mark.parametrize("is_salvage", [False, True])
+async def test_only_a_salvage_stops_after_a_restart_of_the_daemon(is_salvage: bool) -> None:
+    labels = {ONE_OFF_LABEL: ATTACHED, SALVAGE_LABEL: ""} if is_salvage else {ONE_OFF_LABEL: ATTACHED}
+    container: Any = SimpleNamespace(id="c", labels=labels, claimed=asyncio.Event(), running=True)
+    containers = AsyncMock()
+    await release_if_abandoned(containers, container)
+    assert containers.stop_permanently.called == is_salvage
+    assert containers.end_input.called != is_salvage
