@@ -14,8 +14,12 @@ from common.protocol.wire import ShutdownReport
 from manager.api.volumes.volumes import move_volume
 from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.findings.data_locations import data_location_findings
+from manager.scheduling.scheduler.eligibility import (
+    TaskGroup,
+    explain_missing_item,
+)
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
-from manager.scheduling.scheduler.read_only_paths import PathRequirement, explain_stranded_slot
+from manager.scheduling.scheduler.read_only_paths import PathRequirement
 from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.repin import plan_repin
 from manager.store.base import DeleteObject, PutObject
@@ -38,6 +42,12 @@ def report(sim: Simulation, **states: str) -> None:
         description = replace(node.description, host_paths={PATH: state} if state else {})
         sim.commit(PutObject(replace(node, description=description)))
     sim.settle()
+
+
+def explain_stranded_site(sim: Simulation) -> str:
+    (task,) = sim.running("site")
+    group = TaskGroup(sim.view, task, sim.service("site").spec.task_template)
+    return explain_missing_item(group, sim.view.get(Node, task.node_id))
 
 
 def start_on_a(spec: ServiceSpec, *others: str) -> Simulation:
@@ -106,7 +116,7 @@ def test_task_moves_only_to_a_node_with_its_path(
 ) -> None:
     sim = start_on_a(site(), "b")
     report(sim, a=own, b=other)
-    assert bool(explain_stranded_slot(sim.view, sim.service("site"), 1)) != moves
+    assert bool(explain_stranded_site(sim)) != moves
 
     if event is shut_down and own == UNREPORTED:
         event = lose_power  # a node of an earlier release never reports
@@ -221,5 +231,5 @@ def test_search_for_a_node_with_the_path_stops_at_the_first() -> None:
     sim = start_on_a(site(), "b", "c", "d")
     report(sim, a=PATH_NON_EMPTY)
     with patch.object(PathRequirement, "find_lacking_path", return_value="") as find_lacking_path:
-        assert explain_stranded_slot(sim.view, sim.service("site"), 1) == ""
+        assert explain_stranded_site(sim) == ""
     assert find_lacking_path.call_count == 1

@@ -21,8 +21,13 @@ from common.protocol.node_data import (
 from manager.api.base import Endpoints
 from manager.api.cluster.drain_plan import DrainPlan
 from manager.auth.ca.authorizer import PEER_KEY
+from manager.scheduling.scheduler.eligibility import (
+    MOVABLE,
+    TaskGroup,
+    explain_missing_item,
+)
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.platform_stops import describe_platform_stops
-from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.state.backups.backup_repositories import can_copy_backups, find_targets_lost_with_node
 from manager.state.images.image_waits import describe_image_wait_remedy, find_image_wait_status
 from manager.state.images.standby import find_move_image_error, is_move_target_pulling
@@ -110,7 +115,10 @@ def _report_volume_waits(view: StoreView, node: Node) -> Iterator[ImageWaitRepor
 def _describe_stranded_services(view: StoreView, node: Node) -> Iterator[str]:
     for task in filter(should_task_run, view.find(Task, "node", node.id)):
         service = view.get(Service, task.service_id)
-        if service and (reason := explain_stranded_slot(view, service, task.slot)):
+        if service is None:
+            continue
+        group = TaskGroup(view, task, service.spec.task_template)
+        if reason := explain_missing_item(group, node, MOVABLE | {Obstacle.PIN}):  # a drain moves anonymous volumes
             yield f"service {service.spec.name} cannot move, because {reason}"
 
 

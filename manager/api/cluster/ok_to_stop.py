@@ -6,24 +6,21 @@ The node itself counts its standalone containers (worker/api/tunnel/ok_to_stop.p
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import filterfalse
 from typing import NamedTuple
 
 from aiohttp import web
 
 from common.api import http
-from common.compose.sidecars import list_group_owner_names
 from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
-from manager.scheduling.scheduler.filters import (
-    NodeFilterPipeline,
-    is_schedulable,
-    node_filters_for_task,
+from manager.scheduling.scheduler.eligibility import (
+    MOVABLE,
+    Eligibility,
+    TaskGroup,
+    explain_missing_item,
 )
-from manager.scheduling.scheduler.platform_stops import find_other_platform, suggest_platform_change
-from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
-from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
+from manager.scheduling.scheduler.platform_stops import suggest_platform_change
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.constraints import format_platform
@@ -40,7 +37,6 @@ from manager.state.volumes.volumes import (
     find_volume_placement,
     has_replica,
     is_node_ready,
-    pinned_volume_names,
 )
 from manager.store.base import StoreView
 from manager.store.indices import placement_node_ids
@@ -182,36 +178,31 @@ def _runs_elsewhere(view: StoreView, service: Service, node: Node) -> bool:
 
 def _service_finding(view: StoreView, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> DoctorFinding:
     name, off_peak = service.spec.name, "stop the node during a maintenance window"
-    filters = node_filters_for_task(task, service.spec.task_template)
-    pipeline = NodeFilterPipeline(filters, filterfalse(is_schedulable, loads))
+    group = TaskGroup(view, task, service.spec.task_template)
     text = (
         f"service {name} runs only on this node"
         if not has_job_mode(service)
         else f"job {name} is running on this node and would {'fail' if runs_at_most_once(service) else 'restart'}"
     )
-    has_volumes = bool(pinned_volume_names(view, service, task, service.spec.task_template))
-    pin = find_task_affinity(view, service, task.slot, service.spec.task_template, follows_volumes=has_volumes).required
-    if (
-        pin and not has_job_mode(service) and not list_group_owner_names(service.spec)
-    ):  # its owner reports the group's pin
+    if not has_job_mode(service) and (pin := group.own_pin):
         text += f", and would wait for it, because {pin.reason}"
         hint = f"{off_peak}. A drain moves anonymous volumes, but not host paths or ports"
-    elif not has_job_mode(service) and (platform := find_other_platform(view, service, node)):
+    elif not has_job_mode(service) and (remedy := suggest_platform_change(group, node)):
         text += f", and no other node that accepts it has its platform {format_platform(node.description.platform)}"
-        hint = f"{off_peak}, or {suggest_platform_change(platform)}"
+        hint = f"{off_peak}, or {remedy}"
     elif volumes := sorted(_single_copy_volumes(view, service, task, node)):
         text += f", and its data exists only here: volume {', '.join(volumes)}"
         hint = f"{off_peak}, or run `shoal volume move {volumes[0]} NODE` first"
-    elif not has_job_mode(service) and (reason := explain_stranded_slot(view, service, task.slot)):
+    elif not has_job_mode(service) and (reason := explain_missing_item(group, node, MOVABLE)):
         text += f", and would wait for it, because {reason}"
         hint = off_peak
     elif has_job_mode(service):
         hint = f"wait for the job to complete: `shoal service ps {name}`"
-    elif any(pipeline.fits(load) for load in loads if is_schedulable(load)):
-        hint = _suggest_drain(view, node, "move it with")
-    else:
-        text += f", and cannot be scheduled elsewhere: {pipeline.rejection_reason}" if loads else ""
+    elif rejection := Eligibility(group, MOVABLE).explain_rejection(loads):
+        text += f", and cannot be scheduled elsewhere: {rejection}" if loads else ""
         hint = off_peak
+    else:
+        hint = _suggest_drain(view, node, "move it with")
     return DoctorFinding(level=WARNING, topic="services", text=text, next=hint)
 
 

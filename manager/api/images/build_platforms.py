@@ -15,7 +15,9 @@ from common.model import Node, Service, Stack, Task, VolumePlacement
 from common.model.shared import Platform
 from common.responses.builds import BuildPlatformsJson, NodePlatformJson, ServicePlatformJson
 from manager.api.base import Endpoints
-from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
+from manager.scheduling.scheduler.eligibility import (
+    TaskGroup,
+)
 from manager.stacks.revisions import find_stack
 from manager.state.constraints import format_platform, parse_constraint
 from manager.state.scoped_view import caller_owns_name
@@ -158,9 +160,8 @@ def _list_task_holders(view: StoreView, service: Service, tasks: Sequence[Task])
             yield node.id
 
     template = service.spec.task_template
-    for slot, task in {task.slot: task for task in tasks}.items():
-        has_volumes = bool(pinned_volume_names(view, service, task, template))
-        if pin := find_task_affinity(view, service, slot, template, follows_volumes=has_volumes).required:
+    for task in {task.slot: task for task in tasks}.values():
+        if pin := TaskGroup(view, task, template).affinity.required:
             yield pin.node_id
 
 

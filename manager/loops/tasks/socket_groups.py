@@ -12,8 +12,11 @@ from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task, TaskState
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue
-from manager.scheduling.scheduler.filters import is_schedulable, is_worth_moving_to
-from manager.scheduling.scheduler.host_items import has_host_items
+from manager.scheduling.scheduler.eligibility import (
+    Eligibility,
+    TaskGroup,
+)
+from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.pins import without_excluded_services
 from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
@@ -78,9 +81,8 @@ class SocketGroupLoop:
 
     def _fits(self, view: StoreView, service: Service, task: Task, node_id: str) -> bool:
         load = next((load for load in self._usage.node_loads(view) if load.node.id == node_id), None)
-        if load is None or not has_host_items(view, service, task.slot, load.node):
-            return False
-        return is_worth_moving_to(load, task, service.spec.task_template)
+        group = TaskGroup(view, task, service.spec.task_template)
+        return load is not None and Eligibility(group).is_worth_moving_to(load)
 
 
 def find_misplaced_tasks(view: StoreView, stack: str) -> list[Task]:

@@ -8,7 +8,7 @@ totals are evened out, because spreading changes the totals and could otherwise 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import count, islice
 from operator import attrgetter
 from typing import NamedTuple
@@ -21,8 +21,11 @@ from common.model.service_policy import START_FIRST
 from common.model.shared import Mount
 from common.specs.volume_placement import is_shared_storage
 from common.web.service_routes import explicit_web_routes
-from manager.scheduling.scheduler.filters import is_schedulable, is_worth_moving_to
-from manager.scheduling.scheduler.host_items import ItemRequirement, find_item_requirement
+from manager.scheduling.scheduler.eligibility import (
+    Eligibility,
+    TaskGroup,
+)
+from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
@@ -209,8 +212,14 @@ def _plan_service_moves(
         return
 
     # A movable task has no bind mounts, so all slots need the same items.
-    items = find_item_requirement(view, service, next(iter(tasks.values())).slot, service.spec.task_template)
-    while move := _best_move(service, simulation, tasks.values(), items, even_totals):
+    group = TaskGroup(view, next(iter(tasks.values())), service.spec.task_template)
+    eligibility = Eligibility(group)
+    items = group.affinity.items
+
+    def is_suitable(load: NodeLoad) -> bool:
+        return eligibility.is_worth_moving_to(load) and (not items or items.is_confirmed_on(load.node))
+
+    while move := _best_move(service, simulation, tasks.values(), is_suitable, even_totals):
         simulation.move(move.task, simulation.loads[move.node_id], task_reservation(service.spec.task_template))
         del tasks[move.task.id]
         yield move
@@ -242,11 +251,11 @@ def _best_move(
     service: Service,
     simulation: SimulatedNodeLoads,
     tasks: Iterable[Task],
-    items: ItemRequirement | None,
+    is_suitable: Callable[[NodeLoad], bool],
     even_totals: bool,
 ) -> TaskMove | None:
     """Return a move from the most loaded node to the least loaded node that accepts the task."""
-    spread, template = ServiceSpread(service, simulation), service.spec.task_template
+    spread = ServiceSpread(service, simulation)
     by_node = {task.node_id: task for task in sorted(tasks, key=attrgetter("slot"))}
     sources = sorted(
         (simulation.loads[id] for id in by_node if id in simulation.loads),
@@ -261,7 +270,7 @@ def _best_move(
                 done.add(branch)  # later nodes in this branch are no better
                 if not branch:
                     break
-            elif is_worth_moving_to(target, task, template) and (not items or items.is_confirmed_on(target.node)):
+            elif is_suitable(target):
                 return TaskMove(service, task, target.node.id)
     return None
 

@@ -118,6 +118,10 @@ class Eligibility:
     def accepts(self, load: NodeLoad) -> bool:
         return self.find_obstacle(load) is None
 
+    def is_worth_moving_to(self, load: NodeLoad) -> bool:
+        """Return whether a healthy task that could stay on its node may be moved to this one."""
+        return not load.node.description.disk_pressure and self.accepts(load)
+
     def explain_rejection(self, loads: Sequence[NodeLoad]) -> str:
         """Summarize the verdicts as the scheduler does, or return "" if one of the nodes can run the group now."""
         pipeline = NodeFilterPipeline(self.create_filters(), filterfalse(is_schedulable, loads))

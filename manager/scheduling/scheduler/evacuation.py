@@ -9,7 +9,7 @@ leave, and the shutdown waits until their replacements are up: afterward, no man
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from common.compose.names import STACK_LABEL
 from common.compose.sidecars import list_group_owner_names
@@ -17,8 +17,12 @@ from common.model import EPOCH, Node, Service, Task, TaskState, VolumePlacement,
 from common.model.finishing import Finishing
 from common.model.volume_placement import MOVE_BLOCKED
 from manager.scheduling.scheduler.balance import has_local_data, is_task_pinned
-from manager.scheduling.scheduler.filters import is_schedulable, node_filters_for_task
-from manager.scheduling.scheduler.host_items import find_item_requirement, has_host_items
+from manager.scheduling.scheduler.eligibility import (
+    MOVABLE,
+    Eligibility,
+    TaskGroup,
+)
+from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.replicas import (
     can_be_primary,
     can_host_volumes,
@@ -81,10 +85,7 @@ def must_evacuate_task(view: StoreView, service: Service, task: Task) -> bool:
     if not all(_can_task_leave(view, *each) for each in tasks):
         return False
 
-    found = (find_item_requirement(view, user, own.slot, user.spec.task_template) for user, own in tasks)
-    requirements = [requirement for requirement in found if requirement]
-    nodes = (node for node in view.all(Node) if all(each.accepts(node) for each in requirements))
-    return any(_can_run_tasks(view, node, tasks) for node in nodes)
+    return _find_node_for_tasks(view, view.all(Node), tasks) is not None
 
 
 def _find_member_tasks(view: StoreView, service: Service) -> list[ServiceTask]:
@@ -142,16 +143,20 @@ def _may_save_data_on_stop(view: StoreView, service: Service, task: Task) -> boo
     return bool(inherited_volumes(service, task.slot, node))
 
 
-def _can_run_tasks(view: StoreView, node: Node, tasks: Sequence[ServiceTask]) -> bool:
-    load = compute_node_load(view, node)
-    for service, task in tasks:
-        if not can_get_standby_image(node, service.id):
-            return False
-        template = service.spec.task_template
-        if not all(each.accepts_node(load) for each in node_filters_for_task(task, template)):
-            return False
-        load.add_task(task, task_reservation(template))
-    return is_schedulable(load)
+def _find_node_for_tasks(view: StoreView, nodes: Iterable[Node], tasks: Sequence[ServiceTask]) -> Node | None:
+    """Return the first node to which the tasks can move together."""
+    groups = [TaskGroup(view, task, service.spec.task_template) for service, task in tasks]
+    eligibilities = [Eligibility(group, MOVABLE) for group in groups]
+
+    def can_run_tasks(node: Node) -> bool:
+        load = compute_node_load(view, node)
+        for group, eligibility in zip(groups, eligibilities, strict=True):
+            if not can_get_standby_image(node, group.task.service_id) or not eligibility.accepts(load):
+                return False
+            load.add_task(group.task, task_reservation(group.template))
+        return is_schedulable(load)
+
+    return next(filter(can_run_tasks, nodes), None)
 
 
 def select_evacuation_target(view: StoreView, group: Sequence[VolumePlacement]) -> str:
@@ -165,12 +170,9 @@ def select_evacuation_target(view: StoreView, group: Sequence[VolumePlacement]) 
         return ""
 
     first, *others = (_find_receivers(view, placement) for placement in group)
-    for node in first:
-        if not all(node in nodes for nodes in others) or not _can_run_tasks(view, node, users):
-            continue
-        if all(has_host_items(view, service, task.slot, node) for service, task in users):
-            return node.id
-    return ""
+    common = (node for node in first if all(node in nodes for nodes in others))
+    target = _find_node_for_tasks(view, common, users)
+    return target.id if target else ""
 
 
 def _can_leave(view: StoreView, placement: VolumePlacement) -> bool:

@@ -10,11 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from common.model import Node, TaskSpec, VolumePlacement
+from manager.scheduling.scheduler.eligibility import (
+    VolumeGroup,
+)
 from manager.scheduling.scheduler.filters import external_volumes
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.pins import list_volume_anchors
-from manager.scheduling.scheduler.replicas import failover_candidates
-from manager.state.volumes.idle_readers import find_failover_users
-from manager.state.volumes.sidecar_volumes import with_sidecar_members
+from manager.scheduling.scheduler.replicas import failover_candidates, failover_eligibility
+from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.volumes.slot_pins import repin_command
 from manager.state.volumes.volumes import (
     desired_placement_spec,
@@ -61,11 +64,18 @@ def _describe_volume_tie(view: StoreView, placement: VolumePlacement) -> str:
             f"make sure that the node is off, and run `shoal volume choose {name} NODE`"
         )
     if not any(failover_candidates(view, placement, {})):
-        return (
-            f"no node with a replica of volume {name} has the placement constraints and host paths of its services. "
-            "Start the node, or change those"
-        )
+        return _describe_unsuitable_replicas(view, placement)
     return ""
+
+
+def _describe_unsuitable_replicas(view: StoreView, placement: VolumePlacement) -> str:
+    problem = f"no node with a replica of volume {placement.spec.name} has the"
+    eligibility = failover_eligibility(view, placement)
+    nodes = filter(None, (view.get(Node, id) for id in placement.replicas))
+    if any(eligibility.find_obstacle(NodeLoad(node)) is Obstacle.EXTERNAL_VOLUME for node in nodes):
+        remedy = "Start the node, or create them on a node with a replica"
+        return _describe_external_volume(view, [placement]) or f"{problem} external volumes of its services. {remedy}"
+    return f"{problem} placement constraints and host paths of its services. Start the node, or change those"
 
 
 def _describe_anchor(view: StoreView, placement: VolumePlacement) -> str:
@@ -79,8 +89,8 @@ def _describe_anchor(view: StoreView, placement: VolumePlacement) -> str:
 
 def _describe_external_volume(view: StoreView, volumes: Sequence[VolumePlacement]) -> str:
     primaries = {placement.primary for placement in volumes}
-    users = [user for placement in volumes for user in find_failover_users(view, placement.spec.name)]
-    services = {service.id: service for service, _ in with_sidecar_members(view, users)}
+    groups = (VolumeGroup(view, placement, with_idle_readers=False) for placement in volumes)
+    services = {service.id: service for group in groups for service in group.services}
     for service in services.values():
         for name, node in find_lone_external_volumes(view, service.spec.task_template):
             if node.id in primaries:

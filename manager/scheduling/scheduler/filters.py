@@ -275,6 +275,18 @@ def node_satisfies_placement(node: Node, spec: TaskSpec) -> bool:
     return all(filter.accepts_node(NodeLoad(node)) for filter in placement_filters(spec))
 
 
+def needs_global_task(node: Node, service: Service, spec: TaskSpec) -> bool:
+    """Return whether a global service or job gets a task on a node that has none. An image without its `platform` overrules that."""
+    image_platforms = map(format_platform, (spec.placement or _UNCONSTRAINED).platforms)
+    if (
+        service.platform
+        and format_platform(service.platform) in image_platforms
+        and not fits_platform(node, [service.platform])
+    ):
+        return False
+    return node_satisfies_placement(node, spec)
+
+
 def may_stay_on_node(node: Node, task: Task, spec: TaskSpec) -> bool:
     """Return whether an assigned task is allowed to keep its node.
 
@@ -302,13 +314,6 @@ def node_filters_for_task(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
         yield ExternalVolumeFilter(external)
     if spec.placement and spec.placement.max_replicas:
         yield MaxReplicasFilter(task.service_id, spec.placement.max_replicas)
-
-
-def is_worth_moving_to(load: NodeLoad, task: Task, spec: TaskSpec) -> bool:
-    """Return whether a healthy task that could stay on its node may be moved to this one."""
-    if load.node.description.disk_pressure:
-        return False
-    return all(filter.accepts_node(load) for filter in node_filters_for_task(task, spec))
 
 
 class NodeFilterPipeline:

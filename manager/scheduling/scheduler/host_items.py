@@ -208,12 +208,6 @@ def find_item_requirement(view: StoreView, service: Service, slot: int, template
     return ItemRequirement(recorded, states, own_items, pin, candidates, sorted(items))
 
 
-def has_host_items(view: StoreView, service: Service, slot: int, node: Node) -> bool:
-    """Return whether the node has what the slot's next task needs, as far as is known."""
-    requirement = find_item_requirement(view, service, slot, service.spec.task_template)
-    return requirement is None or requirement.accepts(node)
-
-
 def list_items(view: StoreView, services: Iterable[Service]) -> set[HostItem]:
     """Return the items of those services that have tasks to run."""
     active = (service for service in services if desired_replicas(service.spec.mode))

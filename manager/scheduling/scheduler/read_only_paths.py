@@ -78,12 +78,6 @@ def _is_overruled_by_placement(view: StoreView, requirement: PathRequirement, te
     return all(requirement.find_lacking_path(node) for node in allowed)
 
 
-def has_read_only_paths(view: StoreView, service: Service, slot: int, node: Node) -> bool:
-    """Return whether the node has the paths that the slot's next task reads."""
-    requirement = find_path_requirement(view, service, slot, service.spec.task_template)
-    return requirement is None or not requirement.find_lacking_path(node)
-
-
 def find_volume_path_requirements(
     view: StoreView, volume: str, users: Iterable[tuple[Service, Mount]]
 ) -> Iterator[PathRequirement]:
@@ -95,23 +89,3 @@ def find_volume_path_requirements(
                 continue
             if requirement := find_path_requirement(view, service, pin.slot, service.spec.task_template):
                 yield requirement
-
-
-def explain_stranded_slot(view: StoreView, service: Service, slot: int) -> str:
-    """Name a path that the slot reads, if no other node that accepts tasks has them all. Return "" otherwise."""
-    template = service.spec.task_template
-    requirement = find_path_requirement(view, service, slot, template)
-    if requirement is None:
-        return ""
-
-    others = (node for node in view.all(Node) if node.id != requirement.pin.node_id)
-    active = (node for node in others if node.status.is_in_service and node.spec.availability == "active")
-    allowed = (node for node in active if node_satisfies_placement(node, template))
-    first = next(allowed, None)
-    if first is None:
-        return ""
-
-    path = requirement.find_lacking_path(first)
-    if path and all(requirement.find_lacking_path(node) for node in allowed):
-        return requirement.explain(view, path)
-    return ""

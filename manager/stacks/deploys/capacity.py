@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator
-from itertools import filterfalse
+from itertools import count, filterfalse, islice
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -15,7 +15,17 @@ from common.specs.subnet_warnings import describe_address_shortage, describe_sho
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.allocator.networks import allocate_networks, is_network_allocated
 from manager.scheduling.allocator.services import service_overlay_networks
-from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedulable, node_filters_for_task
+from manager.scheduling.scheduler.eligibility import (
+    MOVABLE,
+    Eligibility,
+    TaskGroup,
+)
+from manager.scheduling.scheduler.filters import (
+    NodeFilterPipeline,
+    is_schedulable,
+    needs_global_task,
+)
+from manager.scheduling.scheduler.pins import has_slot_affinity
 from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, task_reservation
@@ -68,7 +78,7 @@ def _count_new_addresses(
     """Return how many more addresses the services and their tasks need, by network ID."""
     demand: Counter[str] = Counter()
     for service in services:
-        replicas = _count_replicas(service, ready)
+        replicas = _count_replicas(view, service, ready)
         for_scaling = _count_new_tasks(view, service, replicas, restarted=False)
         for_update = _count_new_tasks(view, service, replicas, service.spec.name in restarted)
         has_vips = service.spec.endpoint_spec is None or service.spec.endpoint_spec.mode != "dnsrr"
@@ -79,22 +89,23 @@ def _count_new_addresses(
     return demand
 
 
-def _count_replicas(service: Service, ready: list[NodeLoad]) -> int:
+def _count_replicas(view: StoreView, service: Service, ready: list[NodeLoad]) -> int:
     mode = service.spec.mode
     if not (mode.global_ or mode.global_job):
         return desired_replicas(mode) or 0
-    filters = node_filters_for_task(new_task(service, "new", slot=0), service.spec.task_template)
-    return sum(map(NodeFilterPipeline(filters, ()).fits, ready))
+    template = service.spec.task_template
+    eligibility = Eligibility(TaskGroup(view, new_task(service, "new"), template))
+    return sum(needs_global_task(load.node, service, template) and eligibility.accepts(load) for load in ready)
 
 
 def _describe_address_shortages(view: StoreView, demand: Counter[str]) -> Iterator[str]:
     networks = [network for id in demand if (network := view.get(Network, id))]
     new = [*filterfalse(is_network_allocated, networks)]
     for network in (*filter(is_network_allocated, networks), *allocate_networks(view, new)):
-        count = demand[network.id]
+        needed = demand[network.id]
         if network.spec.ingress:
-            count += view.count(Node) - view.size(Node, "network", network.id)
-        if text := describe_address_shortage(network.spec.name, count_addresses(view, network), count):
+            needed += view.count(Node) - view.size(Node, "network", network.id)
+        if text := describe_address_shortage(network.spec.name, count_addresses(view, network), needed):
             yield f"{text}: {describe_shortage_remedy(is_ingress=network.spec.ingress)}"
 
 
@@ -102,18 +113,25 @@ def _simulate_placement(
     view: StoreView, service: Service, loads: list[NodeLoad], ready: list[NodeLoad], restarted: bool
 ) -> str:
     """Simulate placing the service's new tasks, and return a rejection reason or "". Placed tasks are added to `loads`."""
-    spec = service.spec.task_template
-    tasks = _new_tasks(view, service, restarted)
-    first = next(tasks, None)
-    if first is None:
+    tasks = [*_new_tasks(view, service, restarted)]
+    if not tasks:
         return ""
+    batches = [[task] for task in tasks] if has_slot_affinity(view, service) else [tasks]
+    errors = (_place_identical_tasks(view, service, batch, loads, ready) for batch in batches)
+    return next(filter(None, errors), "")
+
+
+def _place_identical_tasks(
+    view: StoreView, service: Service, tasks: list[Task], loads: list[NodeLoad], ready: list[NodeLoad]
+) -> str:
+    spec = service.spec.task_template
+    reservation = task_reservation(spec)
+    eligibility = Eligibility(TaskGroup(view, tasks[0], spec), MOVABLE)  # the deploy may move volumes and groups
+    pipeline = NodeFilterPipeline(eligibility.create_filters(), filterfalse(is_schedulable, loads))
+
     ready.sort(key=attrgetter("tasks"))
-    reservation, pipeline = (
-        task_reservation(spec),
-        NodeFilterPipeline(node_filters_for_task(first, spec), filterfalse(is_schedulable, loads)),
-    )
     nodes = build_spread_tree(service.id, ready, spread_labels(spec), frozenset())
-    for task in (first, *tasks):
+    for task in tasks:
         load = nodes.best_node(pipeline.fits)
         if load is None:
             return pipeline.rejection_reason
@@ -131,7 +149,9 @@ def _count_new_tasks(view: StoreView, service: Service, replicas: int, restarted
 
 
 def _new_tasks(view: StoreView, service: Service, restarted: bool) -> Iterator[Task]:
-    count = _count_new_tasks(view, service, desired_replicas(service.spec.mode) or 0, restarted)
+    needed = _count_new_tasks(view, service, desired_replicas(service.spec.mode) or 0, restarted)
     ports = tuple(host_mode_ports(service.spec))
-    for slot in range(1, count + 1):
+    live = {task.slot for task in view.find(Task, "service", service.id) if should_task_run(task)}
+    slots = (slot for slot in count(1) if restarted or slot not in live)
+    for slot in islice(slots, max(needed, 0)):
         yield replace(new_task(service, f"new{slot}", slot=slot), endpoint_ports=ports)

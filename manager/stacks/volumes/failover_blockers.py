@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache, partial
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import NamedTuple
 
 from common.compose.runtime_policy import DEVELOPMENT_POLICY, runtime_policy
@@ -20,15 +20,26 @@ from common.specs.bind_mounts import normalize_host_path, writable_host_paths
 from common.specs.volume_labels import find_failover_labels
 from common.specs.volume_names import SLOT_TEMPLATE
 from common.specs.volume_placement import is_global
+from manager.scheduling.scheduler.eligibility import (
+    MOVABLE,
+    TRANSIENT,
+    Eligibility,
+    TaskGroup,
+)
 from manager.scheduling.scheduler.failover_ties import declares_failover, find_lone_external_volumes
 from manager.scheduling.scheduler.filters import ConstraintFilter
+from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.stacks.volumes.failover_fix import FailoverFix
+from manager.state.tasks.slots import new_task
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.slot_pins import has_pinned_ports, is_pinnable, node_local_ports, written_local_paths
 from manager.state.volumes.volumes import is_path_included, pinned_volume_sources
 from manager.store.base import StoreView
+
+# These obstacles have advice of their own: here, in that for another member, or in a finding (manager/findings/data_locations.py).
+_ADVISED_SEPARATELY = MOVABLE | {Obstacle.PIN, Obstacle.EXTERNAL_VOLUME, Obstacle.READ_ONLY_PATH, Obstacle.MEMBER}
 
 
 class BlockedService(NamedTuple):
@@ -191,8 +202,8 @@ class _BlockerFinder:
         placement = spec.task_template.placement
         if placement and placement.pinned:
             yield _Blocker(placement.pinned.reason, "Use a named volume, or deploy from another machine")
-        if placement and placement.constraints and self._matches_one_of_several_nodes(placement.constraints):
-            yield _Blocker("only one node meets its constraints", "Widen or remove `deploy.placement.constraints`")
+        else:
+            yield from self._check_other_nodes(service)
 
         if has_pinned_ports(spec) and not pinned_volume_sources(self._view, service):  # a port follows a volume
             for port in node_local_ports(spec):
@@ -202,10 +213,24 @@ class _BlockerFinder:
                     f"Remove the port, or open it to all clients on every node with `{mapping}`",
                 )
 
-    def _matches_one_of_several_nodes(self, constraints: list[str]) -> bool:
-        node_filter = ConstraintFilter(constraints)
-        matches = (node for node in self._view.all(Node) if node_filter.accepts_node(NodeLoad(node)))
-        return self._view.count(Node) > 1 and len([*islice(matches, 2)]) == 1
+    def _check_other_nodes(self, service: Service) -> Iterator[_Blocker]:
+        """Yield a blocker if exactly one of several nodes can run the service."""
+        template = service.spec.task_template
+        group = TaskGroup(self._view, new_task(service, "new", slot=1), template)
+        eligibility = Eligibility(group, TRANSIENT | _ADVISED_SEPARATELY)
+        accepted = filter(eligibility.accepts, map(NodeLoad, self._view.all(Node)))
+        if self._view.count(Node) == 1 or len([*islice(accepted, 2)]) != 1:
+            return
+
+        rejected = [*filterfalse(eligibility.accepts, map(NodeLoad, self._view.all(Node)))]
+        constraints = ConstraintFilter(template.placement.constraints if template.placement else ())
+        allowed = next(filter(constraints.accepts_node, rejected), None)
+        if allowed is None:
+            yield _Blocker("only one node meets its constraints", "Widen or remove `deploy.placement.constraints`")
+        elif not written_local_paths(self._view, template):  # such a path is a host item, and has its own advice
+            yield _Blocker(
+                f"only one node can run it ({eligibility.judge(allowed).reason})", "Give another node what it needs"
+            )
 
 
 def _container(template: TaskSpec) -> ContainerSpec:
