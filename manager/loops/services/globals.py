@@ -8,7 +8,7 @@ from common.model import Node, Service, Task, TaskSpec
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.services.stopped import stop_slot
-from manager.scheduling.scheduler.filters import may_stay_on_node, node_satisfies_placement
+from manager.scheduling.scheduler.filters import may_stay_on_node, needs_global_task, node_satisfies_placement
 from manager.state.services.stop_order import may_stop_tasks
 from manager.state.tasks.slots import (
     accepts_tasks,
@@ -81,7 +81,7 @@ class GlobalServiceLoop(TaskCreatingLoop):
         node = view.get(Node, node_id)
         alive = [task for task in tasks if should_task_run(task)]
         template = task_template_at_version(service, stable_spec_version(service).index)
-        if node is None or not _is_node_eligible(node, template, alive):
+        if node is None or not _is_node_eligible(node, service, template, alive):
             if node is None or not alive or service.stopped or not _awaits_rollback(view, service):
                 reason = StopReason.CONSTRAINT_VIOLATED if node else StopReason.NODE_REMOVED
                 yield from (remove_task(task, reason) for task in alive)
@@ -94,10 +94,10 @@ class GlobalServiceLoop(TaskCreatingLoop):
             yield PutObject(new_task(service, self._new_id(), node_id=node_id, ready=must_wait, version=version))
 
 
-def _is_node_eligible(node: Node, template: TaskSpec, alive: list[Task]) -> bool:
+def _is_node_eligible(node: Node, service: Service, template: TaskSpec, alive: list[Task]) -> bool:
     if alive:
         return any(may_stay_on_node(node, task, template) for task in alive)
-    return node_satisfies_placement(node, template)
+    return needs_global_task(node, service, template)
 
 
 def _awaits_rollback(view: StoreView, service: Service) -> bool:

@@ -8,7 +8,7 @@ from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
-from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.scheduling.scheduler.filters import needs_global_task, node_satisfies_placement
 from manager.state.services.stop_order import may_stop_tasks
 from manager.state.tasks.runs import active_job_runs, has_task_started, is_job_slot_done, list_job_runs
 from manager.state.tasks.slots import (
@@ -119,5 +119,5 @@ class JobLoop(TaskCreatingLoop):
         for node in view.all(Node):
             tasks = by_node.get(node.id, [])
             free = not tasks or not (any(map(should_task_run, tasks)) or is_job_slot_done(service, tasks))
-            if free and accepts_tasks(node) and node_satisfies_placement(node, service.spec.task_template):
+            if free and accepts_tasks(node) and needs_global_task(node, service, service.spec.task_template):
                 yield PutObject(new_task(service, self._new_id(), node_id=node.id, run=run))

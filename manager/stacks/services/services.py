@@ -46,6 +46,7 @@ from manager.stacks.services.rerun import (
     retry_with_new_credentials,
     start_service,
 )
+from manager.state.constraints import fits_platform
 from manager.state.images import pull_credentials
 from manager.state.lookup import node_name
 from manager.state.scoped_view import caller_owns_name, view_for_caller
@@ -141,8 +142,9 @@ def plan_service(
     policies = (runtime_policy(existing.spec.labels), runtime_policy(spec.labels))
     reruns = all(policy.restarts_as_container for policy in policies)
 
+    platform = existing.platform if desired.keeps_image else _select_platform(view, desired, spec)
     if kept := _find_kept_service(existing, updated):
-        kept = replace(kept, credentials=credentials)
+        kept = replace(kept, credentials=credentials, platform=platform)
         plan = _plan_unchanged_service(view, desired, existing, kept, ids, reruns=reruns and not existing.stopped)
         return _with_changed_names(view, plan, existing.spec, kept.spec)
 
@@ -153,7 +155,7 @@ def plan_service(
         updated = _renew_volumes(view, desired, existing, spec, updated.spec_version.index)
     if is_retagged:
         updated = replace(updated, image_copies={})  # the name no longer stands for the imported image
-    updated = replace(updated, credentials=credentials, previous_credentials=previous_credentials)
+    updated = replace(updated, credentials=credentials, previous_credentials=previous_credentials, platform=platform)
 
     if reruns and not updated.stopped and (tasks := finished_tasks(view, updated)):  # only those of this version
         return ObjectDeployPlan(step, rerun_tasks(view, updated, tasks, ids))
@@ -226,6 +228,7 @@ def _plan_new_service(
     id = ids()
     service = admit_new_service(view, id, spec, desired.middlewares, desired.origin)
     service = replace(service, credentials=pull_credentials.seal_service_credentials(vault, id, header))
+    service = replace(service, platform=_select_platform(view, desired, spec))
     if not desired.renew_volumes:
         service = replace(service, former_services=find_former_services(view, stack, spec.name))
     _check_image_exists(desired)
@@ -422,6 +425,16 @@ def _pin_image(spec: ServiceSpec, desired: DesiredService, existing: Service | N
         placement = replace(placement or Placement(), platforms=platforms)
     container = replace(container, image=name)
     return replace(spec, task_template=replace(template, container_spec=container, placement=placement))
+
+
+def _select_platform(view: StoreView, desired: DesiredService, pinned: ServiceSpec) -> Platform | None:
+    """Return the file's `platform` if it narrows those of the image, and a node has it. Otherwise the service could run nowhere."""
+    declared = _platforms(desired.spec.task_template)
+    template = pinned.task_template
+    if len(declared) != 1 or len(_platforms(template)) < 2:
+        return None
+    nodes = (node for node in view.all(Node) if fits_platform(node, declared))
+    return declared[0] if any(node_satisfies_placement(node, template) for node in nodes) else None
 
 
 def _platforms(template: TaskSpec) -> list[Platform]:
