@@ -211,7 +211,7 @@ def _backup() -> Schema:
 def _volume_details() -> dict[str, tuple[str, Schema]]:
     return {
         "copies": ("The number of asynchronous replicas on other nodes.", _count(0, MAX_VOLUME_REPLICAS)),
-        "every": ("The interval between syncs to the replicas. At least 1s, and 5s by default.", _DURATION),
+        "every": ("The interval between syncs to the replicas. At least 1s. Default: 1s to 5s.", _DURATION),
         "failover_after": (
             "How long the volume's node may be unreachable before failover: at least 15s, or never.",
             _any_of(_DURATION, _choice(["never"])),

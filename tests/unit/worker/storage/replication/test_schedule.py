@@ -18,9 +18,9 @@ def intervals_after(spec: VolumePlacementSpec, costs: list[VolumeSyncCost | None
     schedule, now, intervals = VolumeSyncSchedule(), 0.0, []
     for cost in costs:
         if cost is None:
-            schedule.record_failure(spec, now, now + 0.5, VolumeSyncCost())
+            schedule.record_failure(spec, now, now + 0.2, VolumeSyncCost())
         else:
-            schedule.record_success(spec, now, now + 0.5, cost, is_idle=False)
+            schedule.record_success(spec, now, now + 0.2, cost, is_idle=False)
         intervals.append(schedule.next_start(spec) - now)
         now += intervals[-1]
     return intervals
@@ -29,9 +29,12 @@ def intervals_after(spec: VolumePlacementSpec, costs: list[VolumeSyncCost | None
 @pytest.mark.parametrize(
     ("spec", "cost", "interval"),
     [
-        (DEFAULT, VolumeSyncCost(frozen_seconds=0.05, cpu_seconds=0.1), 5),
+        (DEFAULT, VolumeSyncCost(frozen_seconds=0.04, cpu_seconds=0.08, has_shadows=True), 1),
+        (DEFAULT, VolumeSyncCost(cpu_seconds=0.3, has_shadows=True), 3),
+        (DEFAULT, VolumeSyncCost(queued_seconds=0.8), 3),
+        (DEFAULT, VolumeSyncCost(frozen_seconds=0.05, cpu_seconds=0.1), 2.5),
         (DEFAULT, VolumeSyncCost(frozen_seconds=2), 100),
-        (DEFAULT, VolumeSyncCost(frozen_seconds=0.4, has_shadows=True), 5),
+        (DEFAULT, VolumeSyncCost(frozen_seconds=0.4, has_shadows=True), 4),
         (DEFAULT, VolumeSyncCost(frozen_seconds=2, has_shadows=True), 20),
         (DEFAULT, VolumeSyncCost(cpu_seconds=1), 20),
         (DEFAULT, VolumeSyncCost(cpu_seconds=1, has_shadows=True), 5),
@@ -47,18 +50,38 @@ def test_interval_grows_with_the_cost(spec: VolumePlacementSpec, cost: VolumeSyn
     assert intervals_after(spec, [cost] * 10)[-1] == pytest.approx(interval)
 
 
-def test_one_slow_freeze_does_not_delay_the_next_sync() -> None:
+def test_one_slow_freeze_delays_the_next_sync_only_slightly() -> None:
     quick, slow = VolumeSyncCost(frozen_seconds=0.05), VolumeSyncCost(frozen_seconds=0.3)
-    assert intervals_after(DEFAULT, [quick, slow, quick]) == [5, 5, 5]
+    assert intervals_after(DEFAULT, [quick, slow, quick]) == [2.5, 5, 2.5]
 
 
 def test_briefly_overloaded_node_keeps_the_interval_of_incremental_syncs() -> None:
     costs = [VolumeSyncCost(frozen_seconds=seconds, has_shadows=True) for seconds in (0.05, 1, 5, 0.5, 0.05)]
-    assert intervals_after(DEFAULT, costs) == [5] * 5
+    assert intervals_after(DEFAULT, costs) == [1, 5, 5, 5, 1]
+
+
+def test_busy_volume_spends_no_allowance_on_short_intervals() -> None:
+    assert intervals_after(DEFAULT, [VolumeSyncCost(cpu_seconds=0.5, has_shadows=True)] * 3) == [5, 5, 5]
+
+
+def test_idle_volume_returns_to_the_longest_interval() -> None:
+    schedule = VolumeSyncSchedule()
+    assert schedule.interval_at(DEFAULT, 0) == 5
+
+    schedule.record_success(DEFAULT, 0, 0.1, VolumeSyncCost(cpu_seconds=0.01), is_idle=False)
+    schedule.record_success(DEFAULT, 1, 1.1, VolumeSyncCost(cpu_seconds=0.01), is_idle=True)
+    assert [schedule.interval_at(DEFAULT, now) for now in (1, 2, 4, 8, 3600)] == [1, 2, 4, 5, 5]
+
+
+def test_failing_replica_is_not_retried_every_second() -> None:
+    schedule = VolumeSyncSchedule()
+    schedule.record_success(DEFAULT, 0, 0.1, VolumeSyncCost(), is_idle=False)
+    schedule.record_replica_failure()
+    assert schedule.next_start(DEFAULT) == 5
 
 
 def test_failures_back_off_until_a_sync_succeeds() -> None:
-    assert intervals_after(DEFAULT, [*[None] * 6, VolumeSyncCost()]) == [5, 10, 20, 40, 60, 60, 5]
+    assert intervals_after(DEFAULT, [*[None] * 6, VolumeSyncCost()]) == [5, 10, 20, 40, 60, 60, 1]
     assert intervals_after(every("1h"), [None, None, VolumeSyncCost()]) == [5, 10, 3600]
 
 
