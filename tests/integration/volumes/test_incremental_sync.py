@@ -42,7 +42,7 @@ async def data(xfs: Path, testbed: ReplicationTestbed, monkeypatch: pytest.Monke
 
 
 async def sync_and_compare(testbed: ReplicationTestbed, data: Path, *node_ids: str) -> None:
-    await testbed.nodes["a"].replicator._sync_replicas(testbed.placements["data"], node_ids)
+    await testbed.nodes["a"].replicator._sync_replicas([testbed.placements["data"]], node_ids)
     for id in node_ids:
         assert describe_tree(testbed.nodes[id].volumes.replicas_dir / "data/data") == describe_tree(data)
 
@@ -152,6 +152,6 @@ async def test_replication_resumes_after_a_move_without_comparing_all_data(
     moved = Path(new.volumes.get("data").mountpoint)
     assert any(path.is_file() for path in shadow_policy.shadows_dir(moved).glob("*/*"))
     overwrite_start(moved / "file")
-    await new.replicator._sync_replicas(testbed.placements["data"], ["a", "c"])
+    await new.replicator._sync_replicas([testbed.placements["data"]], ["a", "c"])
     for id in "ac":
         assert describe_tree(testbed.nodes[id].volumes.replicas_dir / "data/data") == describe_tree(moved)

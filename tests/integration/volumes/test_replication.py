@@ -20,7 +20,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.errors import Unavailable
-from common.model import EPOCH, Target, VolumePlacement, VolumePlacementSpec
+from common.model import EPOCH, Target, Task, VolumePlacement, VolumePlacementSpec
 from common.net import keepalive
 from common.settings import DaemonSettings
 from tests.harness import warm
@@ -34,12 +34,12 @@ from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
 from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
 from worker.storage.backups.retention import select_expired_snapshots
-from worker.storage.replication import delivery, reachability, replica_store, replicator, schedule, steps, sync
+from worker.storage.replication import delivery, group_sync, reachability, replica_store, replicator, schedule, steps
+from worker.storage.replication.group_sync import GroupSync
 from worker.storage.replication.manifest import BLOCK_SIZE
 from worker.storage.replication.memory_workspace import MemoryWorkspaces
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.steps import SEGMENT_SIZE
-from worker.storage.replication.sync import VolumeSync
 from worker.volumes.history import MAX_TIMELINES, VolumeHistory
 from worker.volumes.local import LocalVolumeStore
 
@@ -83,6 +83,7 @@ class ReplicationTestbed:
         self.issuer = RootIssuer()
         self.nodes: dict[str, Node] = {}
         self.placements: dict[str, VolumePlacement] = {}
+        self.tasks: dict[str, Task] = {}
 
     async def add_node(self, id: str) -> Node:
         membership = cast(NodeMembership, FakeMembership(self.issuer, id))
@@ -107,7 +108,7 @@ class ReplicationTestbed:
             id=name, spec=spec, primary=node_id, epoch=epoch, replicas=[*replicas], addresses=addresses, **fields
         )
         for node in self.nodes.values():
-            node.replicator.set_desired(self.placements, {})
+            node.replicator.set_desired(self.placements, self.tasks)
 
 
 @pytest.fixture
@@ -321,14 +322,14 @@ async def test_idle_volume_is_not_synced_until_it_changes(
     checks: list[bool] = []
     is_still_idle = node_a.replicator._is_still_idle
 
-    async def record_check(name: str) -> bool:
-        checks.append(await is_still_idle(name))
+    async def record_check(*arguments: Any) -> bool:
+        checks.append(await is_still_idle(*arguments))
         return checks[-1]
 
     monkeypatch.setattr(node_a.replicator, "_is_still_idle", record_check)
     monkeypatch.setattr(schedule, "SLOW_SYNC_INTERVAL", 3600)
     testbed.set_placement("data", "a", "b", every=10**7)  # replaces the interval of an hour
-    await eventually(lambda: node_a.replicator._primaries["data"].schedule.idle_until > time.monotonic() + 600)
+    await eventually(lambda: node_a.replicator._grouping.get("data").schedule.idle_until > time.monotonic() + 600)
     checks.clear()
     await eventually(lambda: len(checks) >= 3)
     assert all(checks)
@@ -394,7 +395,7 @@ async def test_unreachable_node_is_left_out_of_syncs_and_catches_up_when_it_retu
     (Path((await node_a.volumes.create("data")).mountpoint) / "file").write_bytes(b"content")
     link = BrokenLink(testbed.stack, monkeypatch, node_c, hangs=False)
     testbed.set_placement("data", "a", "b", "c", every=10**7)
-    await eventually(lambda: node_a.replicator._primaries["data"].schedule.idle_until > time.monotonic() + 600)
+    await eventually(lambda: node_a.replicator._grouping.get("data").schedule.idle_until > time.monotonic() + 600)
     link.failed_requests.clear()
     await link.wait_for_probes(5)
     assert {*link.failed_requests} == {"HEAD"}
@@ -440,8 +441,8 @@ async def test_hook_is_not_charged_for_the_time_that_fencing_paused_it(
 
     @asynccontextmanager
     async def run_hook_through_an_outage(*_: object) -> AsyncIterator[None]:
-        monkeypatch.setattr(sync, "time", Mock(monotonic=lambda: time.monotonic() + 3600))
-        writer.resumed_at = sync.time.monotonic()
+        monkeypatch.setattr(group_sync, "time", Mock(monotonic=lambda: time.monotonic() + 3600))
+        writer.resumed_at = group_sync.time.monotonic()
         yield
 
     monkeypatch.setattr(node_a.replicator._quiescer, "find_writers", lambda _: [writer])
@@ -450,7 +451,7 @@ async def test_hook_is_not_charged_for_the_time_that_fencing_paused_it(
     await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     async with node_a.replicator._locks["data"]:
         assert writer.resumed_at
-        assert node_a.replicator._primaries["data"].schedule.cooldown_until < time.monotonic() + 3600
+        assert node_a.replicator._grouping.get("data").schedule.cooldown_until < time.monotonic() + 3600
 
 
 async def test_move_ignores_quiesce_cooldown(testbed: ReplicationTestbed) -> None:
@@ -461,7 +462,7 @@ async def test_move_ignores_quiesce_cooldown(testbed: ReplicationTestbed) -> Non
     await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     node_c = await testbed.add_node("c")
     async with node_a.replicator._locks["data"]:
-        node_a.replicator._primaries["data"].schedule.cooldown_until = time.monotonic() + 3600
+        node_a.replicator._grouping.get("data").schedule.cooldown_until = time.monotonic() + 3600
     testbed.set_placement("data", "a", "b", move_target="c")
     await eventually(lambda: node_c.replicator.volume_states()["data"].epoch == 1)
 
@@ -480,17 +481,17 @@ async def test_bug_or_endless_first_sync_does_not_block_other_volumes(
     testbed: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
-    run, hanging = VolumeSync.run, asyncio.Event()
+    run, hanging = GroupSync.run, asyncio.Event()
 
-    async def faulty_run(sync: VolumeSync) -> Any:
-        if sync._name == "hangs":
+    async def faulty_run(sync: GroupSync) -> Any:
+        if sync._names == ["hangs"]:
             hanging.set()
             await asyncio.Future()
-        if sync._name == "bug":
-            raise KeyError(sync._name)
+        if sync._names == ["bug"]:
+            raise KeyError("bug")
         return await run(sync)
 
-    monkeypatch.setattr(VolumeSync, "run", faulty_run)
+    monkeypatch.setattr(GroupSync, "run", faulty_run)
     monkeypatch.setattr(replicator, "_MAX_SLOT_SECONDS", 0.1)
     node_a.replicator._sync_slots = asyncio.Semaphore(1)
     for name in ("hangs", "bug", "data"):
@@ -584,7 +585,7 @@ async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
     with (data / "file").open("r+b") as file:
         file.seek(SEGMENT_SIZE)
         file.write(b"changed")
-    await node_a.replicator._sync_replicas(testbed.placements["data"], ["b"])
+    await node_a.replicator._sync_replicas([testbed.placements["data"]], ["b"])
     assert len(sent) == 1
     assert sent[0] < 2 * BLOCK_SIZE
 
@@ -755,7 +756,7 @@ async def test_replica_dated_in_the_future_ranks_below_a_later_sync(testbed, mon
 
     await primary.volumes.create("data")
     with monkeypatch.context() as patch:
-        patch.setattr(sync, "datetime", FastClock)
+        patch.setattr(group_sync, "datetime", FastClock)
         testbed.set_placement("data", "a", "b", "c")
         await eventually(lambda: state_on(stale).taken_at == state_on(current).taken_at != EPOCH)
     if has_restarted:

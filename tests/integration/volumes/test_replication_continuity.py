@@ -105,7 +105,7 @@ async def test_outdated_replica_keeps_its_snapshot_until_it_has_caught_up(
     gate.error = "the link is down"
     gate.opened.set()
     await write_and_wait(testbed, data, "b")
-    await eventually(lambda: bool(testbed.nodes["a"].replicator._primaries["data"].catch_up_errors))
+    await eventually(lambda: bool(testbed.nodes["a"].replicator._grouping.get("data").catch_up_errors))
     assert describe_tree(testbed.nodes["c"].volumes.replicas_dir / "data/data") == snapshot
 
     gate.error = ""

@@ -51,13 +51,14 @@ class DirectReplicator(VolumeReplicator):
                 or (self.clock() - last).total_seconds() >= SLOW_SYNC_INTERVAL
             )
             if is_due and await self.roles.prepare_for_sync(placement):
-                error = await self._try_sync(placement, [id])
+                error = await self._try_sync(self._grouping.get(VOLUME), [placement], [id])
                 if not error:
                     last_syncs[id, placement.epoch] = self.clock()
 
     async def _sync_replicas(
-        self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
-    ) -> VolumeSyncResult:
+        self, members: Sequence[VolumePlacement], node_ids: Sequence[str], *, blocks_services: bool = False
+    ) -> dict[str, VolumeSyncResult]:
+        (placement,) = members
         info, failed = self._volumes.get(VOLUME), {}
         history = self._volumes.read_history(VOLUME)
         metadata = ReplicaMetadata(
@@ -75,7 +76,7 @@ class DirectReplicator(VolumeReplicator):
                 await peer.receive(self._node_id(), Path(info.mountpoint), metadata, history)
             except ShoalError as error:
                 failed[id] = error
-        return VolumeSyncResult(metadata.taken_at, 0, failed, None)
+        return {VOLUME: VolumeSyncResult(metadata.taken_at, 0, failed, None)}
 
     async def _fetch_primary_history(self, placement: VolumePlacement) -> VolumeHistory:
         if (peer := self.find_peer(placement.primary)) is None:

@@ -143,12 +143,12 @@ async def sync_volume(setup: Setup) -> None:
     replicator = VolumeReplicator(volumes, Mock(), create_peers(), lambda: placement.primary)
     replicator.set_desired({name: placement}, {})
     result = Mock(failed={}, size=0, is_idle=False)
-    sync = Mock(run=setup.step(result), cost=VolumeSyncCost(), failed={}, deferred=set())
+    sync = Mock(run=setup.step({name: result}), cost=VolumeSyncCost(), failed={}, deferred=set())
     setup.patch.setattr(replicator, "_create_sync", lambda *_, **__: sync)
     setup.patch.setattr(replicator.roles, "prepare_for_sync", AsyncMock(return_value=True))
     for module in ("replicator", "schedule"):
         setup.patch.setattr(f"worker.storage.replication.{module}.time", Mock(monotonic=wall_clock), raising=False)
-    await replicator._supervise_sync_loop(name)
+    await replicator._supervise_sync_loop(replicator._grouping.get(name))
 
 
 async def renew_node_certificate(setup: Setup) -> None:

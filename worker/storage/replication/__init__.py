@@ -1,7 +1,7 @@
 """Replicates volumes asynchronously from their primary node to replica nodes.
 
 Managers choose each volume's primary and replicas, and increment its epoch whenever the primary changes. Every few seconds, the
-primary runs a sync, which brings the replicas up to a new snapshot:
+primary runs a sync, which brings the replicas up to a new snapshot. A task's volumes are synced together (sync_groups.py):
 
 1. A child process scans the volume while containers keep running. It compares block fingerprints with the manifest of each
    replica's last snapshot, and writes the differences as idempotent steps to segment files, which are streamed to the replicas

@@ -1,22 +1,21 @@
-"""Owns the tasks in which a volume's replicas catch up (catch_up.py)."""
+"""Owns the tasks in which a sync group's replicas catch up (catch_up.py)."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from common.aio.keyed_tasks import KeyedTasks
 from worker.storage.replication.catch_up import ReplicaCatchUp
-from worker.storage.replication.delivery import VolumeReplicaClient
 
 
 class CatchUpGroup:
-    """Runs at most one catch-up for each node. `run` must handle all errors."""
+    """Runs at most one catch-up for each node. `create` takes its ID and the volume names. `run` must handle all errors."""
 
     def __init__(
         self,
         group: asyncio.TaskGroup,
-        create: Callable[[VolumeReplicaClient], ReplicaCatchUp],
+        create: Callable[[str, Sequence[str]], ReplicaCatchUp],
         run: Callable[[ReplicaCatchUp], Awaitable[None]],
     ) -> None:
         self._group = group
@@ -25,10 +24,10 @@ class CatchUpGroup:
         self._tasks = KeyedTasks("catch up replica", self._run_catch_up)
         self._catch_ups: dict[str, ReplicaCatchUp] = {}  # by node ID
 
-    def start(self, node: VolumeReplicaClient) -> None:
-        if node.id not in self._tasks:
-            self._catch_ups[node.id] = self._create(node)
-            self._tasks.start(self._group, node.id)
+    def start(self, node_id: str, names: Sequence[str]) -> None:
+        if node_id not in self._tasks:
+            self._catch_ups[node_id] = self._create(node_id, names)
+            self._tasks.start(self._group, node_id)
 
     def retain(self, node_ids: Collection[str]) -> None:
         for node_id in self._catch_ups.keys() - node_ids:

@@ -17,7 +17,7 @@ from common.ids import random_hex_id
 from common.model import EPOCH
 from worker.peers.client import PeerClient
 from worker.storage.replication.receiver import REPLICATION_PATH, ReplicaStateResponse
-from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit
+from worker.storage.replication.replica_store import GroupMemberCommit, ReplicaMetadata, ReplicaSyncCommit
 from worker.volumes.history import VolumeHistory
 
 TRANSFER_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
@@ -36,6 +36,7 @@ class VolumeReplicaClient:
 
     def __init__(self, peers: PeerClient, node_id: str, address: str, volume: str) -> None:
         self.id = node_id
+        self.volume = volume
         self._peers = peers
         self._address = address
         self._path = f"{REPLICATION_PATH}{volume}"
@@ -118,6 +119,7 @@ class ReplicaTransfer:
         self.node = node
         self.run_id = random_hex_id()[:16]
         self.logical_time = EPOCH  # of the snapshot that the node held at the start
+        self.commits_groups = True
         self._passes: list[int] = []  # the number of each pass's last segment
         self._earlier_segments = 0
 
@@ -125,6 +127,7 @@ class ReplicaTransfer:
         """Return the node's state. The node discards any uncommitted transfer."""
         state = await self.node.get_state(lineage, history)
         self.logical_time = state.logical_time
+        self.commits_groups = state.commits_groups
         return state
 
     async def send_segment(self, number: int, segment: Path) -> None:
@@ -135,15 +138,28 @@ class ReplicaTransfer:
         self._passes += [self._earlier_segments + number for number in last_segments]
         self._earlier_segments = max(self._passes, default=0)
 
-    async def commit(self, metadata: ReplicaMetadata) -> None:
-        await self.node.commit(self.run_id, ReplicaSyncCommit(metadata=metadata, passes=self._passes))
+    def build_commit(self, metadata: ReplicaMetadata) -> GroupMemberCommit:
+        return GroupMemberCommit(volume=self.node.volume, run=self.run_id, metadata=metadata, passes=self._passes)
+
+
+async def commit_transfers(transfers: Sequence[ReplicaTransfer], snapshots: Mapping[str, ReplicaMetadata]) -> None:
+    """Commit a sync group's transfers to one node, atomically if the node supports that. `snapshots` is keyed by volume name."""
+    is_atomic = all(transfer.commits_groups for transfer in transfers)
+    batches = [transfers] if is_atomic else [[transfer] for transfer in transfers]
+    for batch in batches:
+        first, *others = (transfer.build_commit(snapshots[transfer.node.volume]) for transfer in batch)
+        commit = ReplicaSyncCommit(metadata=first.metadata, passes=first.passes, others=others)
+        await batch[0].node.commit(first.run, commit)
 
 
 class ReplicaSegmentUploader:
-    """Sends each segment to all nodes and deletes it once no node needs it. `failed` maps node IDs to errors."""
+    """Sends each segment to all nodes and deletes it once no node needs it.
 
-    def __init__(self, spool: Path, transfers: Sequence[ReplicaTransfer]) -> None:
-        self.failed: dict[str, Exception] = {}
+    `failed` maps node IDs to errors. The uploaders of a sync group share it.
+    """
+
+    def __init__(self, spool: Path, transfers: Sequence[ReplicaTransfer], failed: dict[str, Exception]) -> None:
+        self.failed = failed
         self._spool = spool
         self._queues: Mapping[ReplicaTransfer, asyncio.Queue[int | None]] = {
             transfer: asyncio.Queue() for transfer in transfers
@@ -174,7 +190,7 @@ class ReplicaSegmentUploader:
                     await transfer.send_segment(number, segment)
             except TRANSFER_ERRORS as error:
                 self.failed[node.id] = error
-                if len(self.failed) == len(self._queues):
+                if all(each.node.id in self.failed for each in self._queues):
                     raise all_replicas_failed_error(self.failed) from None
             self._pending_counts[number] -= 1
             if not self._pending_counts[number]:

@@ -38,27 +38,31 @@ class VolumeQuiescer:
         self._execs = execs
 
     @asynccontextmanager
-    async def quiesced(self, name: str) -> AsyncIterator[list[Container]]:
-        """Freeze the volume's writers and block new ones while the block runs. Yield the frozen containers. Raises Unavailable."""
+    async def quiesced(self, *names: str) -> AsyncIterator[list[Container]]:
+        """Freeze the volumes' writers and block new ones while the block runs. Yield the frozen containers. Raises Unavailable."""
         async with AsyncExitStack() as stack:
             # a fixed lock order prevents deadlocks
-            users = sorted(self.find_writers(name), key=lambda container: container.id)
+            users = self._find_all_writers(names)
             for container in users:
                 await stack.enter_async_context(container.lock)
-            await stack.enter_async_context(self._volumes.lock_volume(name))
-            writers = [container for container in self.find_writers(name) if container.running and not container.paused]
+            for name in sorted(names):
+                await stack.enter_async_context(self._volumes.lock_volume(name))
+            writers = [each for each in self._find_all_writers(names) if each.running and not each.paused]
             if any(container not in users for container in writers):
                 raise Unavailable(
-                    f"a container started using volume {name} while its writers were being paused: try again"
+                    f"a container started using volume {' or '.join(names)} while its writers were being paused: try again"
                 )
             try:
                 async with freeze_containers(writers):
                     yield writers
             except TimeoutError:
                 raise Unavailable(
-                    f"volume {name} changes too quickly to snapshot: its containers would be paused for more than "
-                    f"{MAX_FREEZE_SECONDS} seconds. Try again under a lower write load, or stop them first"
+                    f"{describe_long_pause(names)}. Try again under a lower write load, or stop them first"
                 ) from None
+
+    def _find_all_writers(self, names: Sequence[str]) -> list[Container]:
+        by_id = {writer.id: writer for name in names for writer in self.find_writers(name)}
+        return [by_id[id] for id in sorted(by_id)]
 
     @asynccontextmanager
     async def copy_hooks(self, spec: VolumePlacementSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
@@ -121,6 +125,9 @@ class VolumeQuiescer:
         """Return the monotonic time at which fencing last resumed a writer of the volume, or 0."""
         return max((writer.resumed_at for writer in self.find_writers(name)), default=0.0)
 
+    def has_live_writer(self, name: str) -> bool:
+        return any(writer.is_alive for writer in self.find_writers(name))
+
     def has_standalone_writer(self, name: str) -> bool:
         return any(TASK_LABEL not in writer.labels for writer in self.find_writers(name))
 
@@ -149,6 +156,13 @@ class VolumeQuiescer:
                 for mount in container.record.mounts
             )
         ]
+
+
+def describe_long_pause(names: Sequence[str]) -> str:
+    return (
+        f"volume {' or '.join(names)} changes too quickly to snapshot: its containers would be paused for more than "
+        f"{MAX_FREEZE_SECONDS} seconds"
+    )
 
 
 async def _wait_while_suspended(containers: Sequence[Container]) -> None:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -25,7 +26,8 @@ from worker.volumes.history import VolumeHistory
 
 REPLICATION_PATH = "/shoal/v1/copies/"
 _VOLUME_PATH = REPLICATION_PATH + "{name}"
-_SYNC_PATH = _VOLUME_PATH + "/{run:[0-9a-f]{16}}"
+_RUN_PATTERN = "[0-9a-f]{16}"
+_SYNC_PATH = _VOLUME_PATH + "/{run:" + _RUN_PATTERN + "}"
 _MAX_COMMIT_SIZE = 1 << 20  # bytes
 _ASSIGNMENT_WAIT_TIMEOUT = 2.0  # seconds; the primary may receive a placement before this node does
 
@@ -35,6 +37,7 @@ class ReplicaStateResponse(msgspec.Struct):
 
     id: str
     logical_time: datetime = EPOCH  # the next snapshot must be ordered after this
+    commits_groups: bool = False  # 0.8.0 ignores the `others` of a commit
 
 
 @dataclass(eq=False)
@@ -78,8 +81,9 @@ class VolumeReplicaReceiver:
         name = self._authorize(request, peer)
         metadata = await self.begin_sync(name, request.query.get("lineage", ""), _parse_history(request))
         if metadata is None:
-            return http.json_response(ReplicaStateResponse(""))
-        return http.json_response(ReplicaStateResponse(metadata.id, max(metadata.taken_at, metadata.logical_time)))
+            return http.json_response(ReplicaStateResponse("", commits_groups=True))
+        logical_time = max(metadata.taken_at, metadata.logical_time)
+        return http.json_response(ReplicaStateResponse(metadata.id, logical_time, commits_groups=True))
 
     async def _handle_manifest(self, request: web.Request, peer: PeerIdentity) -> web.StreamResponse:
         name, key = self._authorize(request, peer), await request.read()
@@ -122,12 +126,23 @@ class VolumeReplicaReceiver:
             commit = msgspec.json.decode(body, type=ReplicaSyncCommit)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid sync commit: {error}") from None
-        async with self.replica_store.locks[name]:
-            placement = self.get_placement(name)
-            if placement is None or placement.epoch != commit.metadata.epoch:
-                raise Conflict(f"the primary of volume {name} has changed", ("volume", name))
-            await self.replica_store.commit(name, request.match_info["run"], commit)
-        self.on_commit()
+        run = request.match_info["run"]
+        members = commit.list_members(name, run)
+        names = sorted({member.volume for member in members})
+        if len(names) < len(members) or not all(re.fullmatch(_RUN_PATTERN, member.run) for member in members):
+            raise InvalidArgument("invalid sync commit: it must name each volume once, with the ID of its sync")
+        for volume in names:
+            require_volume_primary(volume, self.get_placement(volume), peer.node_id)
+
+        async with AsyncExitStack() as stack:
+            for volume in names:  # a fixed lock order prevents deadlocks
+                await stack.enter_async_context(self.replica_store.locks[volume])
+            for member in members:
+                placement = self.get_placement(member.volume)
+                if placement is None or placement.epoch != member.metadata.epoch:
+                    raise Conflict(f"the primary of volume {member.volume} has changed", ("volume", member.volume))
+            stack.callback(self.on_commit)  # a sync that fails while it is applied stays committed
+            await self.replica_store.commit(name, run, commit)
         return http.empty_response()
 
 

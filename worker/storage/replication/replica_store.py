@@ -6,6 +6,9 @@
 
 Updates are crash-atomic: a sync is fully on disk before any of it is applied, and is replayed after a crash. The initial sync has
 no previous snapshot to protect, so its segments are applied as they arrive.
+
+The replicas of a sync group change together. Each stages its commit as staged.json. The first one's file also lists the others, and
+renaming it to commit.json commits them all. The others are renamed before any is applied, or else by the next `load`.
 """
 
 from __future__ import annotations
@@ -13,7 +16,8 @@ from __future__ import annotations
 import asyncio
 import os
 from asyncio.subprocess import DEVNULL
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 
@@ -22,7 +26,7 @@ import structlog
 
 from common.aio.shielded_thread import run_in_thread_shielded
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
-from common.fs.durable import write_all, write_file_atomically
+from common.fs.durable import fsync_directory, write_all, write_file_atomically
 from common.ids import random_hex_id
 from common.model import EPOCH
 from worker.host.host import filesystem_type
@@ -39,6 +43,7 @@ from worker.volumes.history import VolumeHistory
 from worker.volumes.pool.projects import report_pool_usage_in
 
 _DATA_DIR, _METADATA_FILE, _SYNC_DIR_PREFIX, _COMMIT_FILE = "data", "copy.json", "run-", "commit.json"
+_STAGED_FILE = "staged.json"
 
 log = structlog.get_logger()
 
@@ -56,11 +61,31 @@ class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
     history: VolumeHistory = VolumeHistory()
 
 
+class GroupMemberCommit(msgspec.Struct, frozen=True, kw_only=True):
+    """Completes the sync `run` of one volume in a sync group. The other fields are those of ReplicaSyncCommit."""
+
+    volume: str
+    run: str
+    metadata: ReplicaMetadata
+    passes: list[int]
+
+    @property
+    def has_segments(self) -> bool:
+        return any(self.passes)
+
+
 class ReplicaSyncCommit(msgspec.Struct, frozen=True, kw_only=True):
-    """Completes a sync. `metadata` describes the new snapshot, and `passes` lists the number of each pass's last segment."""
+    """Completes a sync. `metadata` describes the new snapshot, and `passes` lists the number of each pass's last segment.
+
+    `others` holds the rest of the volume's sync group.
+    """
 
     metadata: ReplicaMetadata = msgspec.field(name="kept")
     passes: list[int]
+    others: list[GroupMemberCommit] = []
+
+    def list_members(self, volume: str, run: str) -> list[GroupMemberCommit]:
+        return [GroupMemberCommit(volume=volume, run=run, metadata=self.metadata, passes=self.passes), *self.others]
 
 
 class VolumeReplicaStore:
@@ -82,6 +107,7 @@ class VolumeReplicaStore:
 
     async def load(self) -> None:
         """Load the replicas. An unreadable replica counts as incomplete, so it is never promoted and the primary rebuilds it."""
+        await run_in_thread_shielded(self._finish_group_commits)
         for path in [*self._directory.iterdir()] if self._directory.exists() else ():
             try:
                 await self._load_replica(path)
@@ -90,6 +116,13 @@ class VolumeReplicaStore:
                 if not path.name.startswith("."):
                     self._replicas[path.name] = None
                     self.load_errors[path.name] = f"the replica is unreadable and must be rebuilt: {error}"
+
+    def _finish_group_commits(self) -> None:
+        for record in self._directory.glob(f"[!.]*/{_SYNC_DIR_PREFIX}*/{_COMMIT_FILE}"):
+            commit = _read_commit(record.parent)
+            for member in commit.others if commit else ():
+                with suppress(FileNotFoundError):  # it was renamed before the crash
+                    _mark_committed(self._sync_dir(member.volume, member.run))
 
     async def _load_replica(self, path: Path) -> None:
         if (moved := path / TRANSITION_DIR / "_data").exists():  # crashed during a promotion or demotion
@@ -100,12 +133,20 @@ class VolumeReplicaStore:
         uncommitted = [sync_dir for sync_dir in self._sync_dirs(path.name) if not (sync_dir / _COMMIT_FILE).exists()]
         await remove_tree_for_reuse(path / TRANSITION_DIR, *uncommitted)
         self._replicas[path.name] = _read_metadata(path / _METADATA_FILE)
+        self._load_unapplied_commit(path.name)
+
+    def _load_unapplied_commit(self, name: str) -> None:
+        """Report a committed snapshot even before it is applied. Otherwise a group would appear to be at two moments."""
+        for sync_dir in self._sync_dirs(name):
+            if commit := _read_commit(sync_dir):
+                self._replicas[name] = commit.metadata
 
     def get_all(self) -> dict[str, ReplicaMetadata | None]:
         """Return the metadata of all replicas by volume name, with None for incomplete ones."""
         return {**self._replicas}
 
     def get(self, name: str) -> ReplicaMetadata | None:
+        """Return the replica's snapshot. After an interrupted commit, its data matches only once `recover` has run."""
         return self._replicas.get(name)
 
     def is_partial(self, name: str) -> bool:
@@ -196,7 +237,7 @@ class VolumeReplicaStore:
     async def add_segment(self, name: str, sync_id: str, number: int, size: int, chunks: AsyncIterator[bytes]) -> None:
         """Store a segment, or apply it immediately during the initial sync. Raises NoSpace."""
         path = self._ensure_replica_dir(name)
-        sync_dir = path / f"{_SYNC_DIR_PREFIX}{sync_id}"
+        sync_dir = self._sync_dir(name, sync_id)
         if not sync_dir.exists():
             if number > 1 or name not in self._open_for_sync:
                 raise _interrupted_sync_error(name)
@@ -211,24 +252,45 @@ class VolumeReplicaStore:
             segment.unlink()
 
     async def commit(self, name: str, run: str, commit: ReplicaSyncCommit) -> None:
-        """Apply a fully received sync. Raises NoSpace before modifying the replica."""
-        path = self._ensure_replica_dir(name)
-        sync_dir = path / f"{_SYNC_DIR_PREFIX}{run}"
-        if name not in self._open_for_sync or (commit.passes and commit.passes[-1] and not sync_dir.exists()):
-            raise _interrupted_sync_error(name)
+        """Apply a fully received sync to all volumes of its group, whose locks the caller must hold.
+
+        Raises Conflict or NoSpace before modifying any replica. After a later failure, `recover` completes each of them.
+        """
+        members = commit.list_members(name, run)
+        for member in members:
+            is_lost = member.has_segments and not self._sync_dir(member.volume, member.run).exists()
+            if is_lost or member.volume not in self._open_for_sync:
+                raise _interrupted_sync_error(member.volume)
+
+        changed = [member for member in members if member.has_segments or self.get(member.volume) is None]
+        unchanged = [member for member in members if member not in changed]
         with translate_disk_full(f"a replica of volume {name}"):
-            if self.get(name) is None:
-                await asyncio.to_thread(_sync_filesystem, path / _DATA_DIR)
-                self._save_metadata(name, commit.metadata)
-                await remove_tree_for_reuse(sync_dir)
-                return
-            if not commit.passes or not commit.passes[-1]:
-                self._save_metadata(name, commit.metadata, durable=commit.metadata.id != self._snapshot_id(name))
-                return
-            require_free_space(path, sum(segment.stat().st_size for segment in sync_dir.iterdir()))
-            await asyncio.to_thread(_sync_filesystem, sync_dir)
-            write_file_atomically(sync_dir / _COMMIT_FILE, msgspec.json.encode(commit))
-            await self._apply_sync(name, sync_dir)
+            if changed:
+                await self._commit_and_apply(changed)
+            for member in unchanged:
+                is_new = member.metadata.id != self._snapshot_id(member.volume)
+                self._save_metadata(member.volume, member.metadata, durable=is_new)
+
+    async def _commit_and_apply(self, members: Sequence[GroupMemberCommit]) -> None:
+        commits = {}
+        for member in members:
+            self._ensure_replica_dir(member.volume)
+            passes = member.passes if self.get(member.volume) else []  # an initial sync is applied already
+            others = [*members[1:]] if member is members[0] else []
+            sync_dir = self._sync_dir(member.volume, member.run)
+            sync_dir.mkdir(mode=0o700, exist_ok=True)
+            commits[sync_dir] = ReplicaSyncCommit(metadata=member.metadata, passes=passes, others=others)
+        if size := sum(segment.stat().st_size for sync_dir in commits for segment in sync_dir.iterdir()):
+            require_free_space(self._directory, size)
+
+        try:
+            await run_in_thread_shielded(_write_commits, commits)
+            for member, sync_dir in zip(members, commits, strict=True):
+                await self._apply_sync(member.volume, sync_dir)
+        except BaseException:
+            for member in members:
+                self._load_unapplied_commit(member.volume)
+            raise
 
     async def adopt_index(
         self, name: str, snapshot_id: str, sender: str, size: int, chunks: AsyncIterator[bytes]
@@ -272,11 +334,12 @@ class VolumeReplicaStore:
 
     async def _apply_sync(self, name: str, sync_dir: Path) -> None:
         commit = msgspec.json.decode((sync_dir / _COMMIT_FILE).read_bytes(), type=ReplicaSyncCommit)
-        if self.get(name) != commit.metadata:
-            data = self._ensure_replica_dir(name) / _DATA_DIR
-            await self._helpers.run_job(
-                {"do": "apply", "folder": str(data), "parts": str(sync_dir), "passes": commit.passes}
-            )
+        path = self._ensure_replica_dir(name)
+        if _read_metadata(path / _METADATA_FILE) != commit.metadata:
+            if commit.passes:
+                await self._helpers.run_job(
+                    {"do": "apply", "folder": str(path / _DATA_DIR), "parts": str(sync_dir), "passes": commit.passes}
+                )
             self._save_metadata(name, commit.metadata)
         await remove_tree_for_reuse(sync_dir)
 
@@ -323,6 +386,9 @@ class VolumeReplicaStore:
     def data_dir(self, name: str) -> Path:
         return self._directory / name / _DATA_DIR
 
+    def _sync_dir(self, name: str, run: str) -> Path:
+        return self._directory / name / f"{_SYNC_DIR_PREFIX}{run}"
+
     def _sync_dirs(self, name: str) -> list[Path]:
         path = self._directory / name
         return sorted(path.glob(f"{_SYNC_DIR_PREFIX}*")) if path.exists() else []
@@ -346,6 +412,28 @@ def _read_metadata(path: Path) -> ReplicaMetadata | None:
         return msgspec.json.decode(path.read_bytes(), type=ReplicaMetadata)
     except FileNotFoundError:
         return None
+
+
+def _read_commit(sync_dir: Path) -> ReplicaSyncCommit | None:
+    """Return None if there is no commit, or if it is unreadable, which `recover` reports."""
+    try:
+        return msgspec.json.decode((sync_dir / _COMMIT_FILE).read_bytes(), type=ReplicaSyncCommit)
+    except (OSError, msgspec.MsgspecError):
+        return None
+
+
+def _write_commits(commits: dict[Path, ReplicaSyncCommit]) -> None:
+    """Make the syncs in these directories durable, and commit them. Nothing after the first commit needs free space."""
+    for sync_dir, commit in commits.items():
+        write_file_atomically(sync_dir / _STAGED_FILE, msgspec.json.encode(commit), durable=False)
+    _sync_filesystem(next(iter(commits)))
+    for sync_dir in commits:
+        _mark_committed(sync_dir)
+
+
+def _mark_committed(sync_dir: Path) -> None:
+    os.rename(sync_dir / _STAGED_FILE, sync_dir / _COMMIT_FILE)
+    fsync_directory(sync_dir)
 
 
 def _sync_filesystem(directory: Path) -> None:

@@ -1,7 +1,8 @@
 """Reconciles this node's volumes and replicas with the placements that managers assign, and reports their state.
 
-As a volume's primary, the node syncs its replicas periodically (schedule.py). When it becomes the primary, it promotes its replica.
-When it stops being the primary, it demotes or sets aside its data as soon as no container uses it.
+As a volume's primary, the node syncs its replicas periodically (schedule.py), with one loop for each sync group (sync_groups.py).
+When it becomes the primary, it promotes its replica. When it stops being the primary, it demotes or sets aside its data as soon as
+no container uses it.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from worker.images.diff import disk_usage
 from worker.images.layout import remove_tree
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerRoute
-from worker.storage.replication.catch_up import CATCH_UP_DIR, ReplicaCatchUp
+from worker.storage.replication.catch_up import CATCH_UP_DIR, ReplicaCatchUp, VolumeBacklog
 from worker.storage.replication.catch_up_group import CatchUpGroup
 from worker.storage.replication.change_check import compute_tree_signature
 from worker.storage.replication.child_client import ReplicationHelperPool
@@ -45,6 +46,7 @@ from worker.storage.replication.delivery import (
     describe_errors,
     describe_replica_failure,
 )
+from worker.storage.replication.group_sync import GroupSync
 from worker.storage.replication.history_query import create_history_route, fetch_primary_history
 from worker.storage.replication.lag import LAG_POLL_INTERVAL
 from worker.storage.replication.memory_workspace import MemoryWorkspaces
@@ -56,7 +58,6 @@ from worker.storage.replication.receiver import VolumeReplicaReceiver, require_v
 from worker.storage.replication.replica_readers import VolumeReplicaReaders
 from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
 from worker.storage.replication.roles import VolumeRoles
-from worker.storage.replication.schedule import sync_interval
 from worker.storage.replication.shadow_policy import (
     has_space_for_shadows,
     remove_shadows,
@@ -65,6 +66,7 @@ from worker.storage.replication.shadow_policy import (
 )
 from worker.storage.replication.slots import hold_slot_for
 from worker.storage.replication.sync import VolumeSync, VolumeSyncResult
+from worker.storage.replication.sync_groups import SyncGroup, SyncGrouping
 from worker.volumes.epoch_record import VolumeHandover
 from worker.volumes.history import VolumeHistory
 from worker.volumes.local import LocalVolumeStore
@@ -123,6 +125,7 @@ class VolumeReplicator:
         self._has_replicated_volumes = asyncio.Event()  # whose primary is this node
         self._placements_changed: RecurringEvent[None] = RecurringEvent()
         self._primaries = defaultdict[str, PrimaryVolumeState](PrimaryVolumeState)  # by volume name
+        self._grouping = SyncGrouping()
         self._runs_periodic_syncs = True
         self._locks = KeyedLocks()  # serialize work on each local volume
         self.roles = VolumeRoles(
@@ -152,6 +155,7 @@ class VolumeReplicator:
             {name: placement.epoch for name, placement in own.items()},
             {name for name, placement in own.items() if placement.lineage},
         )
+        self._grouping.update(own, tasks.values())
         if self._runs_periodic_syncs:  # otherwise the last syncs before a shutdown may be using them
             self._workspaces.retain({name for name, placement in own.items() if placement.move_target})
         if any(map(self._has_replicas, own)):
@@ -180,7 +184,7 @@ class VolumeReplicator:
     def _volume_state(self, name: str, aside: list[str]) -> VolumeState:
         record, replica = self._volumes.epoch_records().get(name), self._replica_store.get(name)
         load_error = self._volumes.load_errors().get(name) or self._replica_store.load_errors.get(name, "")
-        state = VolumeState(preserved_volumes=aside, error=self._primaries[name].describe_errors() or load_error)
+        state = VolumeState(preserved_volumes=aside, error=self._describe_errors(name) or load_error)
         diverged = {volume: found for volume in aside if (found := self._volumes.epoch_records()[volume].diverged)}
         state = replace(state, diverged_replicas=diverged)
         if replica is not None:
@@ -197,13 +201,20 @@ class VolumeReplicator:
             primary = self._primaries[name]
             if self._has_replicas(name):
                 state = replace(
-                    state, slow_path=primary.history.is_slow_path, sync_seconds=primary.schedule.stretched_interval
+                    state,
+                    slow_path=primary.history.is_slow_path,
+                    sync_seconds=self._grouping.get(name).schedule.stretched_interval,
+                    separate_sync_reason=self._grouping.explain_separate_syncs(name),
                 )
             state = replace(state, writer_killed_at=record.writer_killed_at, replica_lags=primary.lags.report)
             return replace(state, epoch=record.epoch, size=primary.size, move=self._move_report(name))
         if name in self._volumes.being_restored and (placement := self._own_placement(name)):
             return replace(state, epoch=placement.epoch)  # a report of no data would trigger a failover
         return state
+
+    def _describe_errors(self, name: str) -> str:
+        catch_up_errors = self._grouping.get(name).catch_up_errors if self._has_replicas(name) else {}
+        return "; ".join(filter(None, [self._primaries[name].error, *catch_up_errors.values()]))
 
     def _move_report(self, name: str) -> VolumeMoveReport | None:
         placement = self._own_placement(name)
@@ -339,18 +350,54 @@ class VolumeReplicator:
         if placement.revert_to:  # nothing is sent, and without a handover record the data is set aside
             self._volumes.record_epoch(name, placement.epoch)
             return
-        await self._prepare_handover(name)
-        started = datetime.now(UTC)
         if self._move_report(name) is None:  # a retry does not extend the managers' timeout
             self._report_move_phase(placement, MOVE_SENDING)
+        async with self._select_final_sync(placement) as members:
+            if members:
+                await self._hand_over(members, node_id)
+
+    async def _hand_over(self, members: Sequence[VolumePlacement], node_id: str) -> None:
+        """Sync the volumes, and record the handover of the first one and of all others whose writers have stopped too."""
+        stopped = [members[0], *(each for each in members[1:] if not self._quiescer.has_live_writer(each.spec.name))]
+        for placement in stopped:
+            await self._prepare_handover(placement.spec.name)
+        started = datetime.now(UTC)
         try:
-            result = await self._sync_replicas(placement, [node_id], blocks_services=True)
-            if node_id in result.failed:
-                raise Unavailable(describe_errors(result.failed[node_id]))
-            self._volumes.record_handover(name, placement.epoch, VolumeHandover(node_id, placement.epoch + 1, started))
+            results = await self._sync_replicas(members, [node_id], blocks_services=True)
+            for placement in stopped:
+                name = placement.spec.name
+                if error := results[name].failed.get(node_id):
+                    raise Unavailable(describe_errors(error))
+                handover = VolumeHandover(node_id, placement.epoch + 1, started)
+                self._volumes.record_handover(name, placement.epoch, handover)
         except Exception:
-            self._report_move_phase(placement, MOVE_BLOCKED)
+            self._report_move_phase(members[0], MOVE_BLOCKED)
             raise
+
+    @asynccontextmanager
+    async def _select_final_sync(self, placement: VolumePlacement) -> AsyncIterator[list[VolumePlacement]]:
+        """Yield the volume, followed by the others of its group that have not been handed over.
+
+        A final sync is requested for each of them. Yield an empty list if a concurrent request has handed this one over meanwhile.
+        """
+        name = placement.spec.name
+        group = self._grouping.get(name)
+        earlier = self._find_handover(name)
+        async with group.final_sync_lock:
+            if self._find_handover(name) not in (None, earlier):
+                yield []
+                return
+            others = [other for other in group.names if other != name and self._find_handover(other) is None]
+            yield [placement, *await self._prepare_members(others)]
+
+    def _find_handover(self, name: str) -> VolumeHandover | None:
+        record = self._volumes.epoch_records().get(name)
+        return record.handover if record else None
+
+    async def _prepare_members(self, names: Sequence[str]) -> list[VolumePlacement]:
+        """Return the placements of those volumes whose current data this node has."""
+        placements = [placement for name in names if (placement := self._own_placement(name))]
+        return [placement for placement in placements if await self.roles.prepare_for_sync(placement)]
 
     def replicated_volume_names(self) -> list[str]:
         """Return the local volumes that have this node as their primary, and replicas on other nodes."""
@@ -369,31 +416,52 @@ class VolumeReplicator:
         placement = self._own_placement(name)
         if placement is None or not placement.replicas or not await self.roles.prepare_for_sync(placement):
             return None
-        await self._prepare_handover(name)
-        # A new replica's first sync must not delay the others.
-        node_ids = [id for id in placement.replicas if id in placement.states] or placement.replicas
-        # The writers' exits are not recorded, so they still appear to be running.
-        spec = replace(placement.spec, pause=False, pre_copy=[], post_copy=[])
-        result = await self._sync_replicas(replace(placement, spec=spec), node_ids, blocks_services=True)
-        if self._quiescer.has_standalone_writer(name):  # its restart policy may start it at boot
-            return None
+        async with self._select_final_sync(placement) as members:
+            is_final = not members or name in await self._sync_for_shutdown(members)
+        handover = self._find_handover(name)
+        return handover.at if is_final and handover else None
 
-        updated = tuple(id for id in node_ids if id not in result.failed)
-        handover = VolumeHandover(updated[0], placement.epoch + 1, result.taken_at, updated)
-        self._volumes.record_handover(name, placement.epoch, handover)
-        return result.taken_at
+    async def _sync_for_shutdown(self, members: Sequence[VolumePlacement]) -> list[str]:
+        """Sync the volumes, and return the names of those whose snapshot is final."""
+        for placement in members:
+            await self._prepare_handover(placement.spec.name)
+        # A new replica's first sync must not delay the others.
+        replicas = members[0].replicas
+        node_ids = [id for id in replicas if all(id in placement.states for placement in members)] or replicas
+        # The writers' exits are not recorded, so they still appear to be running.
+        stopped = [replace(each, spec=replace(each.spec, pause=False, pre_copy=[], post_copy=[])) for each in members]
+        results = await self._sync_replicas(stopped, node_ids, blocks_services=True)
+
+        # The restart policy of a standalone container may start it at boot.
+        final = [each for each in members if not self._quiescer.has_standalone_writer(each.spec.name)]
+        for placement in final:
+            result = results[placement.spec.name]
+            updated = tuple(id for id in node_ids if id not in result.failed)
+            handover = VolumeHandover(updated[0], placement.epoch + 1, result.taken_at, updated)
+            self._volumes.record_handover(placement.spec.name, placement.epoch, handover)
+        return [placement.spec.name for placement in final]
 
     async def _sync_replicas(
-        self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
-    ) -> VolumeSyncResult:
-        """Run one sync as soon as it is this volume's turn. A sync that `blocks_services` does not queue behind other volumes."""
-        slot = nullcontext() if blocks_services else hold_slot_for(self._sync_slots, _MAX_SLOT_SECONDS)
-        async with self._locks[placement.spec.name], slot, self._peers.keep_open():
-            if placement.move_target or blocks_services:
-                await self._use_memory_if_disk_is_short(placement.spec.name)
-            sync = self._create_sync(placement, node_ids, blocks_services=blocks_services)
-            async with nullcontext() if blocks_services else attempt_duty(Duty.VOLUME_SYNC, placement.spec.name):
-                return await self._run_and_record(sync, placement.spec, node_ids)
+        self, members: Sequence[VolumePlacement], node_ids: Sequence[str], *, blocks_services: bool = False
+    ) -> Mapping[str, VolumeSyncResult]:
+        """Run one sync of a group's volumes when it is their turn. A sync that `blocks_services` does not queue behind other groups."""
+        names = sorted(placement.spec.name for placement in members)  # a fixed lock order prevents deadlocks
+        group = self._grouping.get(names[0])
+        async with AsyncExitStack() as stack:
+            for name in names:
+                await stack.enter_async_context(self._locks[name])
+            queued_at = time.monotonic()
+            if not blocks_services:
+                await stack.enter_async_context(hold_slot_for(self._sync_slots, _MAX_SLOT_SECONDS))
+            await stack.enter_async_context(self._peers.keep_open())
+            if members[0].move_target or blocks_services:
+                for name in names:
+                    await self._use_memory_if_disk_is_short(name)
+
+            sync = self._create_sync(group, members, node_ids, blocks_services=blocks_services)
+            sync.cost.queued_seconds = time.monotonic() - queued_at
+            async with nullcontext() if blocks_services else attempt_duty(Duty.VOLUME_SYNC, group.names[0]):
+                return await self._run_and_record(sync, group, members, node_ids)
 
     async def _use_memory_if_disk_is_short(self, name: str) -> None:
         state = self._primaries[name]
@@ -402,88 +470,101 @@ class VolumeReplicator:
             state.history.tracker.close()  # its changes apply to the index on the disk
             await self._workspaces.create(name, volume_dir, state.size)
 
-    def _create_sync(self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool) -> VolumeSync:
-        name = placement.spec.name
-        catch_ups = None if blocks_services else self._primaries[name].catch_ups
-        joining = catch_ups.awaiting_sync() if catch_ups else {}
-        nodes = [self._replica_client(placement, id) for id in node_ids if id not in joining]
-        return VolumeSync(
-            self._volumes,
-            self._quiescer,
-            self._helpers,
-            placement,
-            nodes,
-            lambda: self._tasks,
-            self._primaries[name].history,
-            blocks_services=blocks_services,
-            work_dir=self._workspaces.find(name),
-            start_catch_up=catch_ups.start if catch_ups else None,
-            joining=[joining[id] for id in node_ids if id in joining],
-        )
+    def _create_sync(
+        self, group: SyncGroup, members: Sequence[VolumePlacement], node_ids: Sequence[str], *, blocks_services: bool
+    ) -> GroupSync:
+        syncs = [
+            VolumeSync(
+                self._volumes,
+                self._quiescer,
+                self._helpers,
+                placement,
+                [self._replica_client(placement, id) for id in node_ids],
+                self._primaries[placement.spec.name].history,
+                blocks_services=blocks_services,
+                work_dir=self._workspaces.find(placement.spec.name),
+            )
+            for placement in members
+        ]
+        return GroupSync(group, syncs, node_ids, self._quiescer, lambda: self._tasks, blocks_services=blocks_services)
 
     def _replica_client(self, placement: VolumePlacement, node_id: str) -> VolumeReplicaClient:
         return VolumeReplicaClient(self._peers, node_id, placement.addresses.get(node_id, ""), placement.spec.name)
 
-    def _create_catch_up(self, name: str, node: VolumeReplicaClient) -> ReplicaCatchUp:
-        data_dir = Path(self._volumes.get(name).mountpoint)
-        work_dir = self._workspaces.find(name) or data_dir.parent
-        return ReplicaCatchUp(node, self._helpers, self._locks[name], data_dir, work_dir)
+    def _create_catch_up(self, node_id: str, names: Sequence[str]) -> ReplicaCatchUp:
+        backlogs = []
+        for name in names:
+            node = self._replica_client(self._placements[name], node_id)
+            work_dir = self._workspaces.find(name)
+            backlogs.append(VolumeBacklog(node, self._volumes, self._helpers, self._locks[name], work_dir))
+        return ReplicaCatchUp(node_id, backlogs)
 
-    async def _run_catch_up(self, name: str, reachability: ReplicaReachability, catch_up: ReplicaCatchUp) -> None:
+    async def _run_catch_up(
+        self, group: SyncGroup, reachability: ReplicaReachability, catch_up: ReplicaCatchUp
+    ) -> None:
         """Run a catch-up and report its result. After a failure, the next periodic sync starts another."""
-        state = self._primaries[name]
-        node_id = catch_up.transfer.node.id
-        subject = f"{name} to node {node_id}"
+        node_id = catch_up.node_id
+        volumes = ", ".join(catch_up.backlogs)
+        subject = f"{volumes} to node {node_id}"
         try:
             async with self._peers.keep_open(), attempt_duty(Duty.VOLUME_SYNC, subject):
-                lineage = self._volumes.ensure_identity(name).lineage
-                if not await catch_up.run(lineage, self._volumes.read_history(name), state.wakeup.set):
+                if not await catch_up.run(group.wakeup.set):
                     return  # the sync has reported its failure
         except Exception as error:  # noqa: BLE001 (one replica must not stop the others)
             reason = describe_errors(error) if isinstance(error, TRANSFER_ERRORS) else describe_failure(error)
-            if node_id not in state.catch_up_errors:
-                log.warning("replica failed to catch up", volume=name, node=node_id, error=reason)
-            state.catch_up_errors[node_id] = describe_replica_failure(node_id, reason)
-            reachability.record_failure(node_id, state.catch_up_errors[node_id])
+            if node_id not in group.catch_up_errors:
+                log.warning("replica failed to catch up", volume=volumes, node=node_id, error=reason)
+            group.catch_up_errors[node_id] = describe_replica_failure(node_id, reason)
+            reachability.record_failure(node_id, group.catch_up_errors[node_id])
             phase = MOVE_BLOCKED
         else:
-            state.catch_up_errors.pop(node_id, None)
+            group.catch_up_errors.pop(node_id, None)
             phase = MOVE_READY
         finally:
             duty_ledger().forget(Duty.VOLUME_SYNC, subject)
 
-        placement = self._own_placement(name)
-        if placement and placement.move_target == node_id and not placement.closed:
-            self._report_move_phase(placement, phase)
+        for name in catch_up.backlogs:
+            placement = self._own_placement(name)
+            if placement and placement.move_target == node_id and not placement.closed:
+                self._report_move_phase(placement, phase)
         self.changed.set()
 
     async def _run_and_record(
-        self, sync: VolumeSync, spec: VolumePlacementSpec, node_ids: Sequence[str]
-    ) -> VolumeSyncResult:
-        state = self._primaries[spec.name]
+        self, sync: GroupSync, group: SyncGroup, members: Sequence[VolumePlacement], node_ids: Sequence[str]
+    ) -> Mapping[str, VolumeSyncResult]:
+        spec = members[0].spec
+        states = {placement.spec.name: self._primaries[placement.spec.name] for placement in members}
         started = time.monotonic()
-        state.lags.record_attempt(node_ids, started)
+        for state in states.values():
+            state.lags.record_attempt(node_ids, started)
         try:
-            result = await sync.run()
+            results = await sync.run()
         except BaseException:
-            state.schedule.record_failure(spec, started, time.monotonic(), sync.cost)
+            group.schedule.record_failure(spec, started, time.monotonic(), sync.cost)
             raise
         finally:
-            state.failed_replicas = sync.failed
-            state.deferred_replicas = sync.deferred
-            state.frozen_seconds = (state.frozen_seconds or 0.0) + sync.cost.frozen_seconds
+            group.failed_replicas = sync.failed
+            group.deferred_replicas = sync.deferred
+            for state in states.values():
+                state.frozen_seconds = (state.frozen_seconds or 0.0) + sync.cost.frozen_seconds
 
-        state.schedule.record_success(spec, started, time.monotonic(), sync.cost, is_idle=result.is_idle)
-        state.size = result.size
+        is_idle = all(result.is_idle for result in results.values())
+        group.schedule.record_success(spec, started, time.monotonic(), sync.cost, is_idle=is_idle)
+        if sync.failed or group.catch_up_errors:
+            group.schedule.record_replica_failure()
+
         updated = {*node_ids}.difference(sync.failed, sync.deferred)
-        state.lags.record_success(updated, started, result.signature if result.is_idle and not spec.pre_copy else None)
-        return result
+        for name, result in results.items():
+            states[name].size = result.size
+            signature = result.signature if result.is_idle and not spec.pre_copy else None
+            states[name].lags.record_success(updated, started, signature)
+        return results
 
     def consistent_replicas(self, name: str) -> Sequence[tuple[str, str]]:
         """Return the ID and address of each node that receives crash-consistent replicas of the volume from this node."""
         placement = self._placements.get(name)
         addresses = placement.addresses if placement and placement.spec.pause else {}
-        current = [id for id in self._sync_destinations(placement) if not self._primaries[name].is_catching_up(id)]
+        current = [id for id in self._sync_destinations(placement) if not self._grouping.get(name).is_catching_up(id)]
         return [(id, addresses[id]) for id in current if id in addresses]
 
     @asynccontextmanager
@@ -547,11 +628,11 @@ class VolumeReplicator:
                 self._reconcile_needed.clear()
                 for name in {*self._placements, *self._replica_store.get_all()}:
                     reconcilers.start(group, name)
-                senders.set_keys(
-                    group, {name for name, item in self._placements.items() if self._sync_destinations(item)}
-                )
-                for state in self._primaries.values():
-                    state.wakeup.set()
+                sent = (name for name, placement in self._placements.items() if self._sync_destinations(placement))
+                sync_groups = {self._grouping.get(name) for name in sent}
+                senders.set_keys(group, sync_groups)
+                for sync_group in sync_groups:
+                    sync_group.wakeup.set()
                 await self._reconcile_needed.wait()
 
     def _sync_destinations(self, placement: VolumePlacement | None) -> list[str]:
@@ -563,37 +644,37 @@ class VolumeReplicator:
             *dict.fromkeys(id for id in (*placement.replicas, placement.move_target) if id and id != placement.primary)
         ]
 
-    async def _supervise_sync_loop(self, name: str) -> None:
-        """Restart only this volume's sync loop after a failure, so that no other volume's promotion is canceled halfway."""
-        await run_with_restarts(f"replicate volume {name}", lambda: self._run_sync_loop(name))
+    async def _supervise_sync_loop(self, group: SyncGroup) -> None:
+        """Restart only this group's sync loop after a failure, so that no other volume's promotion is canceled halfway."""
+        await run_with_restarts(f"replicate volume {group}", lambda: self._run_sync_loop(group))
 
-    async def _run_sync_loop(self, name: str) -> None:
-        state = self._primaries[name]
+    async def _run_sync_loop(self, group: SyncGroup) -> None:
         await self._wait_for_lease()
         try:
-            async with asyncio.TaskGroup() as group:
-                reachability = ReplicaReachability(group, partial(self._probe_replica, name), state.record_reconnection)
-                run_catch_up = partial(self._run_catch_up, name, reachability)
-                catch_ups = CatchUpGroup(group, partial(self._create_catch_up, name), run_catch_up)
-                state.catch_ups = catch_ups
-                state.unreachable_replicas = reachability.unreachable
+            async with asyncio.TaskGroup() as tasks:
+                probe = partial(self._probe_replica, group.names[0])
+                reachability = ReplicaReachability(tasks, probe, group.record_reconnection)
+                catch_ups = CatchUpGroup(tasks, self._create_catch_up, partial(self._run_catch_up, group, reachability))
+                group.catch_ups = catch_ups
+                group.unreachable_replicas = reachability.unreachable
                 while True:
-                    await self._sync_and_wait(name, catch_ups, reachability)
+                    await self._sync_and_wait(group, catch_ups, reachability)
         finally:
-            if state.catch_ups is catch_ups:  # a new loop may have started while this one was being canceled
-                duty_ledger().forget(Duty.VOLUME_SYNC, name)
-                state.catch_ups = None
-                state.catch_up_errors.clear()
+            if group.catch_ups is catch_ups:  # a new loop may have started while this one was being canceled
+                duty_ledger().forget(Duty.VOLUME_SYNC, group.names[0])
+                group.catch_ups = None
+                group.catch_up_errors.clear()
 
     async def _probe_replica(self, name: str, node_id: str) -> bool:
         placement = self._placements.get(name)
         async with self._peers.keep_open():
             return placement is not None and await self._replica_client(placement, node_id).is_responding()
 
-    async def _sync_and_wait(self, name: str, catch_ups: CatchUpGroup, reachability: ReplicaReachability) -> None:
-        state = self._primaries[name]
-        state.wakeup.clear()
-        placement = self._placements.get(name)
+    async def _sync_and_wait(
+        self, group: SyncGroup, catch_ups: CatchUpGroup, reachability: ReplicaReachability
+    ) -> None:
+        group.wakeup.clear()
+        placement = self._placements.get(group.names[0])  # all of them have the same nodes
         destinations = self._sync_destinations(placement)
         catch_ups.retain(destinations)
         reachability.retain(destinations)
@@ -603,38 +684,42 @@ class VolumeReplicator:
         skipped = {id: error for id, error in reachability.unreachable.items() if id != move_target}
         node_ids = [id for id in destinations if id not in skipped and not catch_ups.is_busy(id)]
         joining = catch_ups.awaiting_sync()
-        if not (placement and node_ids and await self.roles.prepare_for_sync(placement)):
-            await wait_event(_RETRY_DELAY, state.wakeup)
+        if not (node_ids and (members := await self._prepare_members(group.names))):
+            await wait_event(_RETRY_DELAY, group.wakeup)
             return
 
-        error = await self._try_sync(placement, node_ids)
-        for node_id, failure in state.failed_replicas.items():
+        error = await self._try_sync(group, members, node_ids)
+        for node_id, failure in group.failed_replicas.items():
             reachability.record_failure(node_id, describe_replica_failure(node_id, describe_errors(failure)))
-        catching_up = {*destinations}.difference(node_ids, skipped).union(state.deferred_replicas)
-        state.catch_up_errors = {id: text for id, text in state.catch_up_errors.items() if id in catching_up}
-        self._record_error(name, "; ".join(filter(None, [error, *skipped.values()])))
+        catching_up = {*destinations}.difference(node_ids, skipped).union(group.deferred_replicas)
+        group.catch_up_errors = {id: text for id, text in group.catch_up_errors.items() if id in catching_up}
+        for member in members:
+            self._record_error(member.spec.name, "; ".join(filter(None, [error, *skipped.values()])))
         for catch_up in joining.values():
             catch_up.finish(None)  # unless the sync has reached it
-        await self._wait_until_sync_is_due(placement, destinations, catch_ups, reachability)
+        if self._grouping.review(group.names[0], time.monotonic()):
+            self._reconcile_needed.set()  # which replaces this loop
+        await self._wait_until_sync_is_due(group, members, destinations, catch_ups, reachability)
 
     async def _wait_until_sync_is_due(
         self,
-        synced: VolumePlacement,
+        group: SyncGroup,
+        synced: Sequence[VolumePlacement],
         node_ids: Sequence[str],
         catch_ups: CatchUpGroup,
         reachability: ReplicaReachability,
     ) -> None:
         """Wait after a sync of `synced` to `node_ids`.
 
-        A replica that is new, has caught up or has reconnected is synced as soon as the cooldown allows, and the destination of a
-        move immediately.
+        A replica that is new, has caught up or has reconnected is synced as soon as the cooldown allows, and so is a volume that has
+        become ready. The destination of a move is synced immediately.
         """
-        name = synced.spec.name
-        schedule = self._primaries[name].schedule
-        wakeup = self._primaries[name].wakeup
-        while placement := self._placements.get(name):
-            wakeup.clear()
-            if placement.move_target and (placement.move_target, placement.since) != (synced.move_target, synced.since):
+        schedule = group.schedule
+        names = [placement.spec.name for placement in synced]
+        unready = [name for name in group.names if name not in names]
+        while placement := self._placements.get(names[0]):
+            group.wakeup.clear()
+            if any(map(self._has_new_move, synced)):
                 schedule.cooldown_until = -math.inf  # a move is waiting, and the tasks stop soon anyway
                 return
             destinations = self._sync_destinations(placement)
@@ -643,48 +728,61 @@ class VolumeReplicator:
             joining = catch_ups.awaiting_sync()
             if placement.move_target in joining:
                 return
-            if has_new_replica := bool(joining or reachability.has_reconnected or {*destinations} - {*node_ids}):
+
+            has_new_node = bool(joining or reachability.has_reconnected or {*destinations} - {*node_ids})
+            if has_new_replica := has_new_node or bool(await self._prepare_members(unready)):
                 due = schedule.cooldown_until
             else:
                 due = schedule.next_start(placement.spec, _RETRY_DELAY if placement.move_target else math.inf)
             if (remaining := due - time.monotonic()) > 0:
-                await wait_event(remaining, wakeup)
-            elif has_new_replica or not await self._is_still_idle(name):
+                await wait_event(remaining, group.wakeup)
+            elif has_new_replica or not await self._is_still_idle(group, names):
                 return
             else:
-                await wait_event(min(sync_interval(placement.spec), schedule.idle_until - time.monotonic()), wakeup)
+                now = time.monotonic()
+                await wait_event(
+                    min(schedule.interval_at(placement.spec, now), schedule.idle_until - now), group.wakeup
+                )
 
-    async def _is_still_idle(self, name: str) -> bool:
-        """Return whether a sync can be skipped, which spares an idle volume all requests, disk writes and state reports."""
-        state = self._primaries[name]
-        if (
-            state.history.last_result is None
-            or state.catch_up_errors
-            or time.monotonic() >= state.schedule.idle_until
-            or not self._volume_exists(name)
-        ):
+    def _has_new_move(self, synced: VolumePlacement) -> bool:
+        current = self._placements.get(synced.spec.name, synced)
+        return bool(current.move_target) and (current.move_target, current.since) != (synced.move_target, synced.since)
+
+    async def _is_still_idle(self, group: SyncGroup, names: Sequence[str]) -> bool:
+        """Return whether a sync can be skipped, which spares idle volumes all requests, disk writes and state reports."""
+        if group.catch_up_errors or time.monotonic() >= group.schedule.idle_until:
             return False
-        if (signature := state.history.last_result.signature) is None:
-            return True  # the tree is too large to check without a scan
-        return signature == await asyncio.to_thread(compute_tree_signature, Path(self._volumes.get(name).mountpoint))
+        for name in names:
+            last_result = self._primaries[name].history.last_result
+            if last_result is None or not self._volume_exists(name):
+                return False
+            if last_result.signature is None:
+                continue  # the tree is too large to check without a scan
+            data_dir = Path(self._volumes.get(name).mountpoint)
+            if last_result.signature != await asyncio.to_thread(compute_tree_signature, data_dir):
+                return False
+        return True
 
-    async def _try_sync(self, placement: VolumePlacement, node_ids: Sequence[str]) -> str:
+    async def _try_sync(self, group: SyncGroup, members: Sequence[VolumePlacement], node_ids: Sequence[str]) -> str:
         """Sync the replicas. Return an error message, or "" if all of them were updated."""
-        state = self._primaries[placement.spec.name]
-        state.deferred_replicas = set()
-        state.failed_replicas = {}
-        is_moving = placement.move_target in node_ids
+        group.deferred_replicas = set()
+        group.failed_replicas = {}
+        sync_error = None
         try:
-            self._volumes.revoke_shutdown_handover(placement.spec.name)
-            result = await self._sync_replicas(placement, node_ids)
-        except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
-            if is_moving and placement.move_target not in state.deferred_replicas:
-                target_error = state.failed_replicas.get(placement.move_target)
-                self._report_move_phase(placement, move_phase_after_sync(target_error, error))
-            return describe_failure(error)
-        if is_moving and placement.move_target not in state.deferred_replicas:
-            self._report_move_phase(placement, move_phase_after_sync(result.failed.get(placement.move_target)))
-        return "; ".join(describe_replica_failure(id, describe_errors(error)) for id, error in result.failed.items())
+            for placement in members:
+                self._volumes.revoke_shutdown_handover(placement.spec.name)
+            results = await self._sync_replicas(members, node_ids)
+            failed = results[members[0].spec.name].failed
+            message = "; ".join(describe_replica_failure(id, describe_errors(error)) for id, error in failed.items())
+        except Exception as error:  # noqa: BLE001 (one group must not stop the others)
+            sync_error = error
+            failed = group.failed_replicas
+            message = describe_failure(error)
+
+        for placement in members:
+            if placement.move_target in node_ids and placement.move_target not in group.deferred_replicas:
+                self._report_move_phase(placement, move_phase_after_sync(failed.get(placement.move_target), sync_error))
+        return message
 
     def _record_error(self, name: str, error: str) -> None:
         if error and error != self._primaries[name].error:
@@ -767,8 +865,8 @@ class VolumeReplicator:
             placement,
             time.monotonic(),
             datetime.now(UTC),
-            unreachable=state.unreachable_replicas,
-            has_error=bool(state.describe_errors()),
+            unreachable=self._grouping.get(name).unreachable_replicas,
+            has_error=bool(self._describe_errors(name)),
             signature=signature,
         ):
             self.changed.set()

@@ -207,4 +207,8 @@ async def test_data_is_flushed_before_each_record_that_relies_on_it(
     await send_snapshot(store, pair.scan_passes(), OLD)
     (pair.source / "file").write_bytes(b"new")
     await send_snapshot(store, pair.scan_passes(), NEW)
-    assert flushes == [(b"old", [], None), (b"old", ["1"], OLD), (b"new", ["1", "commit.json"], OLD)]
+    assert flushes == [
+        (b"old", ["staged.json"], None),
+        (b"old", ["1", "staged.json"], OLD),
+        (b"new", ["1", "commit.json"], OLD),
+    ]
