@@ -1,0 +1,258 @@
+"""Tests the verdicts on nodes, that predictions follow them, and a service's `platform`, in virtual time."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import Deployment, Node, PinnedImage, Service, Task, TaskState
+from common.model.shared import Platform
+from common.model.slot_pin import PATH_MISSING, PATH_NON_EMPTY
+from manager.api.cluster.ok_to_stop import ClusterCheckInput, check_services
+from manager.scheduling.scheduler.eligibility import MOVABLE, Eligibility, Obstacles, TaskGroup, Verdict
+from manager.scheduling.scheduler.obstacles import Obstacle
+from manager.scheduling.scheduler.platform_stops import describe_platform_stops
+from manager.scheduling.scheduler.usage import compute_node_load
+from manager.stacks.deploys.capacity import add_capacity_errors_to_plan
+from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
+from manager.stacks.plans.translate import prepare_deployment
+from manager.state.tasks.slots import should_task_run
+from manager.state.vault import Vault
+from manager.store.base import PutObject
+from tests.simulation.cluster import Simulation
+from tests.simulation.volumes import SimulatedVolume
+
+Entry = dict[str, Any]
+
+AMD64 = Platform(os="linux", architecture="amd64")
+ARM64 = Platform(os="linux", architecture="arm64")
+DEVICE = "/dev/ttyUSB0"
+DATA = {"volumes": ["data:/data"]}
+SIDECAR = {"network_mode": "service:web"}
+ON_AMD64 = {"platform": "linux/amd64"}
+
+
+def service(deploy: Entry | None = None, **keys: Any) -> Entry:
+    common = {"labels": {COMPOSE_MODE_LABEL: "true"}, "restart_policy": {"condition": "any"}}
+    return {"image": "app", "deploy": common | (deploy or {}), **keys}
+
+
+class Servers(Simulation):
+    """Runs the stack `shop`, whose images have two platforms. Node a is arm64, and the others are amd64."""
+
+    def __init__(self, nodes: str = "abc") -> None:
+        super().__init__()
+        self.volumes: Entry = {"data": {}}
+        for id in nodes:
+            self.add_node(id)
+        self.describe("a", platform=ARM64)
+
+    def node(self, id: str) -> Node:
+        return self.view.get(Node, id)
+
+    def describe(self, id: str, **fields: object) -> None:
+        node = self.node(id)
+        self.commit(PutObject(replace(node, description=replace(node.description, **fields))))
+
+    def attach_device(self, holders: str) -> None:
+        for id in "abc":
+            self.describe(id, host_paths={DEVICE: PATH_NON_EMPTY if id in holders else PATH_MISSING})
+
+    def plan(self, **services: Entry) -> PlannedDeploy:
+        images = dict.fromkeys(services, PinnedImage(digest=f"sha256:{'0' * 64}", platforms=[AMD64, ARM64]))
+        deployment = Deployment(project={"services": services, "volumes": self.volumes}, images=images)
+        return plan_deploy(self.view, prepare_deployment("shop", deployment), Vault(bytes(32)), ids=self.new_id)
+
+    def up(self, **services: Entry) -> None:
+        self.commit(*self.plan(**services).changes)
+        self.advance(60)
+
+    def named(self, key: str) -> Service:
+        (found,) = self.view.find(Service, "name", f"shop_{key}")
+        return found
+
+    def live(self, key: str = "web") -> list[Task]:
+        return [task for task in self.tasks(self.named(key).id) if should_task_run(task)]
+
+    def nodes_of(self, key: str = "web") -> list[str]:
+        return sorted(task.node_id for task in self.live(key))
+
+    def crash(self, key: str = "web") -> None:
+        for task in self.live(key):
+            self.report(task, TaskState.FAILED)
+        self.advance(60)
+
+    def judge(self, key: str, node_id: str, temporary: Obstacles = ()) -> Verdict:
+        group = TaskGroup(self.view, self.live(key)[0], self.named(key).spec.task_template)
+        return Eligibility(group, temporary).judge(compute_node_load(self.view, self.node(node_id)))
+
+    def advise(self, node_id: str) -> list[str]:
+        return [
+            f"{each.text}. {each.next}" for each in check_services(ClusterCheckInput(self.view), self.node(node_id))
+        ]
+
+
+@pytest.mark.parametrize(
+    ("web", "obstacle", "reason"),
+    [
+        (service(), None, ""),
+        (service({"placement": {"constraints": ["node.hostname!=a"]}}), Obstacle.PLACEMENT, "node.hostname!=a"),
+        (service(**ON_AMD64), Obstacle.DECLARED_PLATFORM, "has `platform: linux/amd64`"),
+        (service(devices=[DEVICE]), Obstacle.HOST_ITEM, f"{DEVICE} is on node b"),
+    ],
+)
+def test_verdict_names_the_obstacle(web: Entry, obstacle: Obstacle | None, reason: str) -> None:
+    sim = Servers()
+    sim.attach_device("b")
+    sim.up(web=web)
+
+    verdict = sim.judge("web", "a")
+    assert verdict.obstacle is obstacle
+    assert reason in verdict.reason
+    assert sim.judge("web", "b") == Verdict()
+
+
+def test_temporary_obstacle_reveals_the_next_one() -> None:
+    sim = Servers()
+    sim.attach_device("b")
+    sim.up(web=service(devices=[DEVICE]), side=service(**SIDECAR))
+    sim.set_node("c", availability="pause")
+
+    assert sim.judge("side", "c") == (Obstacle.AVAILABILITY, "node c is paused")
+    assert sim.judge("side", "c", {Obstacle.AVAILABILITY}).obstacle is Obstacle.NEIGHBOR
+    assert sim.judge("side", "c", MOVABLE | {Obstacle.AVAILABILITY}).obstacle is Obstacle.HOST_ITEM
+
+
+@pytest.mark.parametrize("keys", [{}, DATA])
+@pytest.mark.parametrize(("holders", "moves"), [("b", False), ("bc", True)])
+def test_ok_to_stop_advises_a_drain_only_if_the_group_can_move(keys: Entry, holders: str, moves: bool) -> None:
+    sim = Servers()
+    sim.volumes = {"data": {"x-shoal": {"copies": 2}}}
+    sim.attach_device("b")
+    sim.up(web=service(devices=[DEVICE], **keys), side=service(**SIDECAR))
+    if keys:
+        SimulatedVolume(sim, "shop_data").run_round()
+    sim.attach_device(holders)
+
+    assert ["--availability drain" in advice for advice in sim.advise("b")] == [moves, moves]
+
+
+def test_task_waits_for_the_only_node_with_its_device() -> None:
+    sim = Servers()
+    sim.attach_device("b")
+    sim.up(web=service(devices=[DEVICE]))
+    (before,) = sim.live()
+
+    sim.set_node("b", state="down")
+    sim.advance(60)
+    (task,) = sim.live()
+    assert task.id == before.id
+    assert f"{DEVICE} is on node b (down)" in task.node_wait_reason
+
+
+def test_plan_reports_that_the_only_node_with_a_device_is_full() -> None:
+    sim = Servers()
+    sim.attach_device("b")
+    web = service({"replicas": 2, "resources": {"reservations": {"cpus": "3"}}}, devices=[DEVICE])
+
+    plan = add_capacity_errors_to_plan(sim.view, sim.plan(web=web))
+    (error,) = {step.scheduling_error for step in plan.steps} - {""}
+    assert DEVICE in error
+    assert "insufficient CPUs" in error
+
+
+@pytest.mark.parametrize(
+    ("deploy", "nodes"), [({"replicas": 4}, ["b", "b", "c", "c"]), ({"mode": "global"}, ["b", "c"])]
+)
+def test_platform_restricts_new_tasks(deploy: Entry, nodes: list[str]) -> None:
+    sim = Servers()
+    sim.up(web=service(deploy, **ON_AMD64))
+    assert sim.nodes_of() == nodes
+
+
+@pytest.mark.parametrize("link", [SIDECAR, DATA])
+def test_platform_of_one_member_places_the_group(link: Entry) -> None:
+    sim = Servers("ab")
+    sim.up(web=service(**DATA), worker=service(**link, **ON_AMD64))
+    assert sim.nodes_of("web") == sim.nodes_of("worker") == ["b"]
+
+
+@pytest.mark.parametrize("deploy", [{"replicas": 3}, {"mode": "global"}])
+def test_new_platform_moves_and_restarts_no_task(deploy: Entry) -> None:
+    sim = Servers()
+    sim.up(web=service(deploy))
+    before = sim.live()
+
+    sim.up(web=service(deploy, **ON_AMD64))
+    sim.describe("a", hostname="renamed")
+    sim.change_leader()
+    sim.advance(600)
+    assert sim.named("web").platform == AMD64
+    assert sim.live() == before
+
+
+def test_replacement_follows_the_platform_until_it_is_removed() -> None:
+    sim = Servers()
+    sim.up(web=service({"replicas": 3}))
+    sim.up(web=service({"replicas": 3}, **ON_AMD64))
+    sim.crash()
+    assert {*sim.nodes_of()} == {"b", "c"}
+
+    sim.up(web=service({"replicas": 4}))
+    assert "a" in sim.nodes_of()
+
+
+@pytest.mark.parametrize("deploy", [{}, {"mode": "global"}])
+def test_platform_that_no_node_has_restricts_nothing(deploy: Entry) -> None:
+    sim = Servers("a")
+    sim.up(web=service(deploy, **ON_AMD64))
+    assert sim.nodes_of() == ["a"]
+
+
+def test_task_stays_with_its_volume_on_another_platform() -> None:
+    sim = Servers()
+    sim.up(web=service(**DATA))
+    volume = SimulatedVolume(sim, "shop_data")
+    volume.run_round()
+
+    sim.up(web=service(**DATA, **ON_AMD64))
+    sim.crash()
+    assert sim.nodes_of() == ["a"]
+    assert (volume.placement.primary, volume.placement.move_target) == ("a", "")
+
+
+def test_replica_prefers_the_platform() -> None:
+    sim = Servers()
+    sim.volumes = {"data": {"x-shoal": {"copies": 1}}}
+    sim.up(web=service(**DATA, **ON_AMD64))
+    volume = SimulatedVolume(sim, "shop_data")
+    volume.run_round()
+    assert (volume.placement.primary, volume.placement.replicas) == ("b", ["c"])
+
+
+def test_drain_of_the_only_node_with_the_platform_warns_and_waits() -> None:
+    sim = Servers("ab")
+    sim.up(web=service(**ON_AMD64))
+    (warning,) = describe_platform_stops(sim.view, sim.node("b"))
+    assert "remove `platform`" in warning
+
+    sim.set_node("b", availability="drain")
+    sim.advance(60)
+    (task,) = sim.live()
+    assert "has `platform: linux/amd64`, which excludes 1 node" in task.status.err
+
+
+@pytest.mark.parametrize(("holders", "primary"), [("bc", "c"), ("ab", "b")])
+def test_volume_fails_over_only_to_a_node_with_the_external_volume(holders: str, primary: str) -> None:
+    sim = Servers()
+    for id in "abc":
+        sim.describe(id, volumes=["share"] if id in holders else [])
+    sim.volumes = {"data": {"x-shoal": {"copies": 1}}, "share": {"external": True}}
+    sim.up(web=service({"placement": {"constraints": ["node.hostname!=a"]}}, volumes=["data:/data", "share:/share"]))
+    volume = SimulatedVolume(sim, "shop_data")
+    volume.run_round()
+
+    sim.set_node("b", state="down")
+    sim.advance(600)
+    assert volume.placement.primary == primary
