@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from common.model import VolumeState
 from common.model.volume_placement import FAILOVER_NEVER
 from common.net import connect
 from common.net.connect import is_host_reachable
@@ -19,6 +20,11 @@ from worker.storage.fencing.held_promises import OfferedPromise, PromiseOffer
 from worker.storage.fencing.isolation import FAILED_PROBES_TO_SUSPEND, IsolationMonitor
 
 
+def replicated_volume(name, **addresses):
+    states = dict.fromkeys(addresses, VolumeState(epoch=1))
+    return replace(make_volume_placement(name), replicas=[*addresses], addresses=addresses, states=states)
+
+
 class Primary(LeaseHarness):
     def __init__(self, directory):
         super().__init__(directory)
@@ -26,11 +32,12 @@ class Primary(LeaseHarness):
         self.db = fake_container("db", "data", name="db", lock=asyncio.Lock(), **state)
         self.cache = fake_container("cache", "cache", **state)
         self.containers = [self.db, self.cache]
-        self.placement = replace(make_volume_placement(), replicas=["b"], addresses={"a": "self:1", "b": "replica:1"})
+        self.placement = replicated_volume("data", b="replica:1")
         self.lease.set_desired([self.placement])
         self.lease.record_leader_ack(self.now)
         self.reachable = {"self:1", "unix:///manager"}
-        self.monitor = IsolationMonitor(self.lease, lambda: ["unix:///manager", "manager:1"], self._probe)
+        self.managers = ["unix:///manager", "manager:1"]
+        self.monitor = IsolationMonitor(self.lease, lambda: self.managers, self._probe)
 
     async def _probe(self, address):
         return address in self.reachable
@@ -92,6 +99,54 @@ async def test_one_reachable_peer_prevents_suspension(primary, peer):
     primary.reachable.add(peer)
     await primary.advance(30)
     assert not primary.db.suspended
+
+
+@pytest.mark.parametrize(
+    ("managers", "reachable", "is_suspended"),
+    [
+        ("m1", "m1", False),
+        ("m1", "replica:1", False),
+        ("m1 m2", "m1", False),
+        ("m1 m2 m3", "m1", True),
+        ("m1 m2 m3", "m1 m2", False),
+        ("m1 m2 m3", "replica:1", False),
+        ("unix:///manager m2 m3", "m2", False),
+        ("unix:///manager m2 m3", "", True),
+        ("m1 m2 m3 m4", "m1 m2", False),
+        ("unix:///manager m2 m3 m4 m5", "m2", True),
+    ],
+)
+async def test_writer_needs_its_replica_unless_the_silent_managers_lack_a_quorum(
+    primary, managers, reachable, is_suspended
+):
+    primary.managers = managers.split()
+    primary.reachable = {*reachable.split()}
+    await primary.advance(5)
+    assert primary.db.suspended == is_suspended
+
+
+async def test_replica_of_another_volume_does_not_keep_a_writer_running(primary):
+    primary.managers = ["m1"]
+    primary.lease.set_desired([primary.placement, replicated_volume("cache", c="other:1")])
+    primary.reachable = {"other:1"}
+    await primary.advance(30)
+    assert (primary.db.suspended, primary.cache.suspended) == (True, False)
+
+
+@pytest.mark.parametrize(("silent", "is_suspended"), [("filled", True), ("empty", False), ("promising", False)])
+async def test_second_replica_suspends_the_writer_only_if_it_could_be_promoted(primary, silent, is_suspended):
+    placement = replicated_volume("data", b="replica:1", c="other:1")
+    if silent == "empty":
+        placement = replace(placement, states=primary.placement.states)
+    if silent == "promising":
+        held = primary.lease.held_promises
+        held.accept_offer("c", PromiseOffer(held.issue_ticket(), [OfferedPromise("data", 1, 300)]))
+
+    primary.managers = ["m1"]
+    primary.lease.set_desired([placement])
+    primary.reachable = {"replica:1"}
+    await primary.advance(30)
+    assert primary.db.suspended == is_suspended
 
 
 async def test_probes_that_failed_during_an_offered_promise_do_not_count_after_its_release(primary):
