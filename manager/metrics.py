@@ -41,6 +41,7 @@ from manager.state.tasks.canary import awaits_approval
 from manager.state.tasks.runs import COMPLETE, last_run_error
 from manager.state.tasks.slots import has_job_mode
 from manager.state.tasks.task_counts import TaskCounts, count_service_tasks
+from manager.state.volumes.replica_lag import count_healthy_replicas
 from manager.state.volumes.volume_lineage import has_current_replica
 from manager.state.web.web_certificates import names_in_use
 from manager.store.base import Change, Store, StoredObject, StoreView
@@ -207,7 +208,7 @@ def _add_volume_metrics(page: MetricsPage, view: StoreView) -> None:
 
 
 def _count_current_replicas(placement: VolumePlacement) -> int:
-    return min(sum(has_current_replica(placement, id) for id in placement.replicas), placement.spec.copies)
+    return min(count_healthy_replicas(placement), placement.spec.copies)
 
 
 def _newest_replica_time(placement: VolumePlacement) -> float:

@@ -115,7 +115,7 @@ class FailoverWait(Spec, frozen=True, kw_only=True):
     - `awaited_node`: the ID of a replica's node that has only just connected.
     - `promising_node`: the ID of a replica's node that has promised the primary not to take over yet.
     - `extension_reason`: why `timeout` is longer than declared, as in "its syncs were failing".
-    - `outdated_volume`: the name of the volume whose replica lacks too many writes, if that is the `blocker`.
+    - `outdated_replicas`: the node IDs of the replicas that lack too many writes, by volume name, if that is the `blocker`.
     """
 
     timeout: int = 0
@@ -123,7 +123,7 @@ class FailoverWait(Spec, frozen=True, kw_only=True):
     awaited_node: str = ""
     promising_node: str = ""
     extension_reason: str = ""
-    outdated_volume: str = ""
+    outdated_replicas: dict[str, str] = {}
 
 
 class FailoverRequest(Spec, frozen=True, kw_only=True):
@@ -156,7 +156,7 @@ class ReplicaLag(Spec, frozen=True, kw_only=True):
     """Holds the primary's report about a replica that may have fallen behind (worker/storage/replication/lag.py).
 
     - `at`: the replica may lack all writes from its snapshot until this time, or none if it is EPOCH. Both are on the primary's clock.
-    - `is_failing`: its syncs have failed for longer than an outage of the primary would explain.
+    - `is_failing`: its syncs have failed for longer than an outage of the primary would explain, and none has succeeded since.
     - `is_unreachable`: they fail because its node does not respond to the primary.
     """
 

@@ -84,6 +84,7 @@ class Kind(Enum):
     REPLICAS = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION)
     SLOW_SYNC = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION, "sync interval")
     SEPARATE_SYNCS = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION, "separate syncs")
+    OUTDATED_REPLICA = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION, "failover")
     VOLUME_CONFLICT = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION, "conflict")
     VOLUME_BACKUP = KindSpec(SubjectType.VOLUME, "backups", "backups", BACKUPS)
 

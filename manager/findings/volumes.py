@@ -13,6 +13,7 @@ from manager.findings.finding import Finding, Kind
 from manager.findings.overdue import find_stall_cause, volume_backup_findings
 from manager.scheduling.scheduler.replicas import replica_shortage_reason, replication_lag
 from manager.state.lookup import stack_name_of
+from manager.state.volumes.replica_lag import count_healthy_replicas, explain_outdated_replica, find_lag_report
 from manager.state.volumes.replication_speed import separate_sync_findings, slow_sync_findings
 from manager.state.volumes.volume_lineage import has_current_replica
 from manager.state.volumes.volume_losses import describe_volume_loss, suggest_loss_remedy
@@ -26,14 +27,13 @@ from manager.store.base import StoreView
 from manager.validation.node_policy import is_development_cluster
 
 INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # time a new volume has to create its replicas
-MAX_REPLICATION_LAG = timedelta(minutes=3)  # same threshold as packaging/monitoring
-MAX_DUMP_LAG = timedelta(minutes=30)  # for volumes with a pre-copy hook, which are synced less often
 
 
 def volume_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:
     name = placement.spec.name
     findings = [
         *loss_findings(view, placement),
+        *outdated_replica_findings(view, placement),
         *promotion_findings(view, placement),
         *replica_findings(view, placement),
         *volume_backup_findings(view, placement),
@@ -61,6 +61,15 @@ def loss_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Findi
     for loss in reversed(placement.losses):
         text, hint = describe_volume_loss(view, placement, loss), suggest_loss_remedy(view, placement, loss)
         yield Finding(Kind.DATA_LOSS, ERROR, placement.spec.name, text, hint)
+
+
+def outdated_replica_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:
+    """Report a failover that waits for a user, because it would lose too many writes."""
+    name = placement.spec.name
+    wait = placement.failover_wait
+    if wait is not None and name in wait.outdated_replicas:
+        cause, remedy = explain_outdated_replica(view, placement, wait.outdated_replicas[name])
+        yield Finding(Kind.OUTDATED_REPLICA, ERROR, name, f"no failover, because {cause}", f"to keep them, {remedy}")
 
 
 def promotion_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:
@@ -97,9 +106,12 @@ def _describe_shortfall(view: StoreView, placement: VolumePlacement) -> str:
     if any(is_in_future(state.taken_at, view.now) for state in placement.states.values()):
         return "a replica whose time lies in the future, so its lag is unknown (check the primary's clock)"
     lag = replication_lag(view, placement)
-    allowed_lag = MAX_DUMP_LAG if placement.spec.pre_copy else MAX_REPLICATION_LAG
-    if lag is None or lag <= allowed_lag + timedelta(seconds=placement.spec.every // 10**9):
-        return ""
-    return (
-        f"no replica newer than {lag // timedelta(minutes=1)} minutes, so a failover would lose the writes since then"
-    )
+    if lag is not None and lag > placement.spec.max_lag:
+        minutes = lag // timedelta(minutes=1)
+        return f"no replica newer than {minutes} minutes, so a failover would lose the writes since then"
+
+    is_failing = any(find_lag_report(placement, id).is_failing for id in placement.replicas)
+    healthy = count_healthy_replicas(placement)
+    if is_failing and healthy < copies:
+        return f"{healthy or 'none'} of {copies} replicas in sync"
+    return ""

@@ -17,7 +17,7 @@ from common.model.service import FORBID, CanaryState, JobRun, JobStatus, Schedul
 from common.model.shared import Mount
 from common.model.stack import FAILED, ROLLED_BACK
 from common.model.task import UNHEALTHY_ERROR, ClosedPorts, LogServerError
-from common.model.volume_placement import BackupSchedule, VolumeLoss
+from common.model.volume_placement import BackupSchedule, FailoverWait, VolumeLoss
 from common.model.web import RequestFailure
 from manager.findings.finding import Kind
 from manager.store.base import StoredObject, StoreView
@@ -62,6 +62,12 @@ class Shop:
 def _await_approval(shop: Shop) -> list[StoredObject]:
     canary = CanaryState(previous_spec_version=0, since=shop.now, approval_requested_at=shop.now)
     return [shop.only(Service, canary_state=canary, update_status=model.UpdateStatus(state="paused"))]
+
+
+def _await_choice_of_outdated_replica(shop: Shop) -> list[StoredObject]:
+    placement = shop.only(VolumePlacement)
+    wait = FailoverWait(blocker="the replica lacks writes", outdated_replicas={placement.spec.name: placement.primary})
+    return [shop.only(VolumePlacement, failover_wait=wait)]
 
 
 def _fail_reload(shop: Shop) -> list[StoredObject]:
@@ -144,6 +150,7 @@ INJECTIONS: dict[Kind, Callable[[Shop], list[StoredObject]]] = {
         shop.primary_state(VolumeState(epoch=1, separate_sync_reason="pause"), spec__copies=1)
     ],
     Kind.SLOW_SYNC: lambda shop: [shop.primary_state(VolumeState(epoch=1, sync_seconds=47), spec__copies=1)],
+    Kind.OUTDATED_REPLICA: _await_choice_of_outdated_replica,
     Kind.VOLUME_CONFLICT: _duplicate_volume,
     Kind.VOLUME_BACKUP: lambda shop: [shop.primary_state(VolumeState(error="backup: denied"), spec__backup=_HOURLY)],
     Kind.NODE_DOWN: lambda shop: [shop.node(status__state="down")],

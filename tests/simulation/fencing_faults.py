@@ -1,8 +1,15 @@
 """Runs the fencing simulation, and injects its faults."""
 
+from datetime import timedelta
+
 import pytest
 
+from common.model import EPOCH
+from common.model.volume_placement import ReplicaLag
 from tests.simulation.fencing_world import MANAGERS, NODES, SHORT_TIMEOUTS, VOLUMES, FencingWorld, with_primary
+
+FAILING = ReplicaLag(at=EPOCH + timedelta(seconds=90), is_failing=True)
+OUTDATED = ReplicaLag(at=EPOCH + timedelta(minutes=10))
 
 
 def manager_links(node: str) -> set[tuple[str, str]]:
@@ -37,6 +44,7 @@ class FaultInjector:
                 self.change_timeouts,
                 self.reboot,
                 self.cut_managers,
+                self.change_lags,
             )
         )()
 
@@ -76,6 +84,13 @@ class FaultInjector:
         """Deploy other timeouts, often just as the primary fails."""
         self.world.deploy(self.rng.choices((*SHORT_TIMEOUTS, *SHORT_TIMEOUTS, "5m", "never"), k=len(VOLUMES)))
         self.rng.choice((self.isolate_primary, self.kill_primary_daemon, self.heal, self.heal))()
+
+    def change_lags(self) -> None:
+        """Let the primary report other lags, each for one volume and one replica."""
+        primary = self.world.find_worker(self.world.states[-1].placement.primary)
+        lags = (FAILING, OUTDATED, ReplicaLag(), ReplicaLag())
+        replicas = [node for node in NODES if node != primary.name]
+        primary.replica_lags = {name: {node: self.rng.choice(lags) for node in replicas} for name in VOLUMES}
 
     def kill_primary_daemon(self) -> None:
         worker = self.world.workers[NODES.index(self.world.states[-1].placement.primary)]

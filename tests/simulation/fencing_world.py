@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import EPOCH, SECOND, Node, NodeStatus, Service, Version, VolumePlacement, VolumeState
+from common.model.volume_placement import ReplicaLag
 from common.specs.volume_labels import mount_placement_labels, parse_placement_spec
 from manager.dispatcher.heartbeat_acks import SessionHeartbeat
 from manager.dispatcher.heartbeat_forwarder import HeartbeatForwarder
@@ -48,6 +49,7 @@ from worker.storage.fencing.deadlines import (
 )
 from worker.storage.fencing.guard import FencingWatchdog
 from worker.storage.fencing.held_promises import HeldPromises
+from worker.storage.fencing.isolation import is_volume_at_risk
 from worker.storage.fencing.offer_file import OfferFile
 from worker.storage.fencing.peer_lease_server import (
     GrantedPromise,
@@ -124,6 +126,7 @@ class NodeReport(NamedTuple):
 
     accepted_changes: Mapping[str, datetime]
     promise_durations: Mapping[str, int]
+    replica_lags: Mapping[str, dict[str, ReplicaLag]]
 
 
 class Host:
@@ -229,6 +232,7 @@ class Manager(Host):
                 placement.states[node_id],
                 accepted_timeout_change=report.accepted_changes.get(name, EPOCH),
                 promise_seconds=report.promise_durations.get(name, 0),
+                replica_lags=report.replica_lags.get(name, {}),
             )
             if state != placement.states[node_id]:
                 updated.append(replace(placement, states={**placement.states, node_id: state}))
@@ -287,6 +291,7 @@ class Worker(Host):
         self.held_promises = HeldPromises(self.clock, OfferFile(self._lease_directory, f"boot {self._boot_count}"))
         self._lease_requested_at = dict.fromkeys(VOLUMES, 0.0)
         self._last_contact_at = self.world.now
+        self.replica_lags: Mapping[str, dict[str, ReplicaLag]] = {}  # by volume name; faults set them
         self._accepted_changes: Mapping[str, datetime] = {}
         inherited = self.lease_clock.lease_start(self._watchdog_volumes.values()) if self._watchdog_volumes else 0.0
         self.lease_clock = VolumeLeaseClock(inherited)
@@ -366,7 +371,7 @@ class Worker(Host):
         elif world.now - self._last_heartbeat_at > HEARTBEAT_INTERVAL:
             self._last_heartbeat_at, sent_at = world.now, self.clock()
             accepted = {} if self.is_old_release else self._accepted_changes
-            report = NodeReport(accepted, self.promises.promise_durations())
+            report = NodeReport(accepted, self.promises.promise_durations(), self.replica_lags)
             world.send(self, session.manager, lambda: self._on_heartbeat(session, sent_at, report))
         self._request_leases_if_due()
         self._request_releases_if_due()
@@ -421,10 +426,14 @@ class Worker(Host):
             return False
         if self.clock() - self.lease_clock.lease_start(self._volumes.values()) < SUSPEND_AFTER:
             return False
-        if not any(map(self.held_promises.list_nodes_without_offer, self._volumes.values())):
-            return False
-        others = (host for host in self.world.hosts if host is not self)
-        return not any(self.world.is_linked(self, host) and self.world.is_linked(host, self) for host in others)
+        world = self.world
+        others = (host for host in world.hosts if host is not self)
+        responses = {host.name: world.is_linked(self, host) and world.is_linked(host, self) for host in others}
+        addresses = {worker.name: worker.name for worker in world.workers if worker is not self}
+        return any(
+            is_volume_at_risk(replace(each, addresses=addresses), self.held_promises, world.manager_names, responses)
+            for each in self._volumes.values()
+        )
 
     def _review_suspension(self, writer: Writer, epochs: VolumeEpochs) -> None:
         verdict = judge_suspension(
@@ -583,6 +592,17 @@ def _initial_state(timeouts: Sequence[str], nodes: Sequence[str]) -> CommittedSt
     return CommittedState(ObjectTables()).with_objects(objects)
 
 
+def _check_promotions(state: CommittedState, objects: Sequence[Any]) -> None:
+    """Assert that the managers promote no replica that was reported as outdated, unless a user chose it."""
+    for after in (each for each in objects if isinstance(each, VolumePlacement)):
+        before = state.placements[after.id]
+        report = before.states[before.primary].replica_lags.get(after.primary)
+        is_chosen = before.failover_request is not None and before.failover_request.node_id == after.primary
+        if report and not is_chosen:
+            lag = report.at - before.states[after.primary].taken_at
+            assert lag <= before.spec.max_lag, f"an outdated replica of {after.id} is promoted"
+
+
 class FencingWorld:
     manager_names: Sequence[str] = MANAGERS
 
@@ -644,6 +664,7 @@ class FencingWorld:
             view = self.states[-1].view()
             is_current = all(view.get(type(each), each.id).version == each.version for each in objects)
             if is_current and self.reaches_quorum(manager) and (term == self.term or not leading):
+                _check_promotions(self.states[-1], objects)
                 self._apply(objects)
 
         self.call_later(manager, apply_commit)

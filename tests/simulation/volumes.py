@@ -18,7 +18,7 @@ from common.model import (
 )
 from common.model.service import Replicated
 from common.model.shared import Mount, VolumeOptions
-from common.model.volume_placement import MOVE_READY, VolumeMoveReport
+from common.model.volume_placement import MOVE_READY, ReplicaLag, VolumeMoveReport
 from manager.state.volumes.volumes import task_mounts_volume
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
@@ -59,6 +59,7 @@ class SimulatedVolume:
         self.data: dict[str, NodeData] = {}
         self.size = 0
         self.move_phase = MOVE_READY  # what the primary reports during a move
+        self.unreachable: set[str] = set()  # the nodes that the primary cannot sync
         self._version = 0
         self._handoff_count = 0
 
@@ -99,7 +100,7 @@ class SimulatedVolume:
             return
         source = self.data[placement.primary] = NodeData(placement.epoch, source.version)
         for id in placement.replicas:
-            if self.is_ready(id):
+            if self.is_ready(id) and id not in self.unreachable:
                 self.data[id] = NodeData(source.epoch, source.version, self.cluster.now)
         if placement.closed and self.is_ready(placement.move_target) and placement.primary not in self.writers():
             self._handoff_count = placement.close_count
@@ -112,6 +113,10 @@ class SimulatedVolume:
             states[id] = VolumeState(
                 epoch=data.epoch, taken_at=data.taken_at or EPOCH, size=self.size, handoff_count=self._handoff_count
             )
+            if id == placement.primary:
+                lag = ReplicaLag(at=self.cluster.now, is_failing=True, is_unreachable=True)
+                failing = self.unreachable.intersection(placement.replicas)
+                states[id] = replace(states[id], replica_lags=dict.fromkeys(failing, lag))
             if id == placement.primary and placement.timeout_change:
                 states[id] = replace(states[id], accepted_timeout_change=placement.timeout_change.at)
             if id == placement.primary and placement.move_target:

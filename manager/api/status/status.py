@@ -56,7 +56,7 @@ from manager.state.stack_policy import (
 from manager.state.stacks.progress import describe_revision
 from manager.state.status.interruptions import find_last_interruption
 from manager.state.status.request_failures import is_checking_requests, list_broken_routes
-from manager.state.volumes.volume_lineage import has_current_replica
+from manager.state.volumes.replica_lag import count_healthy_replicas
 from manager.state.volumes.volumes import find_volume_placement, last_backup_time, mounted_volume_names
 from manager.state.web.dashboard_domain import list_dashboard_hostnames
 from manager.state.web.maintenance import list_maintenance_routes
@@ -300,7 +300,7 @@ def _volume_json(view: StoreView, placement: VolumePlacement) -> VolumeStatusJso
     return {
         "Name": placement.spec.name,
         "Node": node_name(primary) if primary else "",
-        "Replicas": sum(has_current_replica(placement, id) for id in placement.replicas),
+        "Replicas": count_healthy_replicas(placement),
         "DesiredReplicas": placement.spec.copies,
         "LagSeconds": None if lag is None else round(lag.total_seconds(), 3),
         "BackupTarget": placement.spec.backup.to if placement.spec.backup else "",

@@ -10,7 +10,9 @@ primary is unreachable therefore fail over together, or not at all:
 5. None of them has promised the primary not to take over. It would delay its promotion, and the primary may still be writing.
    A restored disk forgets that promise, so the only manager's node also outwaits any that the primary may not have given up.
 6. A primary that is cut off stays ready, and keeps its volumes until a user chooses another node for one of them (`FailoverRequest`).
-   The chosen node replaces rules 1 and 3 for that volume, but no other rule. The other volumes fail over with it if the rules allow that.
+   The chosen node replaces rules 1, 3 and 7 for that volume, but no other rule. The other volumes follow if the rules allow that.
+7. While the primary could return with writes that a replica lacks, waiting may lose less. The timeout is then OUTAGE_TIMEOUT_FACTOR
+   times as long (`_explain_longer_wait`). If the lag that the primary last reported exceeds `max_lag`, only a user promotes the replica.
 
 A primary that is connected but has lost a volume is replaced immediately. manager/loops/volumes/volume_failover.py applies the decision.
 """
@@ -26,7 +28,8 @@ from manager.loops.volumes.volume_moves import is_reinstating
 from manager.scheduling.scheduler.failover_ties import describe_failover_tie
 from manager.scheduling.scheduler.replicas import failover_candidates, rank_failover_nodes
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
-from manager.state.volumes.final_syncs import has_missed_final_sync
+from manager.state.volumes.final_syncs import has_final_sync, has_missed_final_sync
+from manager.state.volumes.replica_lag import explain_outdated_replica, find_lag_report, is_replica_outdated
 from manager.state.volumes.volume_lineage import awaits_restore, describe_placement_conflict, find_orphaned_replica
 from manager.state.volumes.volumes import (
     describe_manual_failover,
@@ -79,6 +82,7 @@ class _Choice(NamedTuple):
     node_id: str = ""
     remaining: float = 0.0
     timeout: float = 0.0  # the whole wait for a replica, which can exceed `failover_after`
+    extension_reason: str = ""
 
 
 def decide_failover(
@@ -131,8 +135,21 @@ def _has_unreachable_primary(view: StoreView, placement: VolumePlacement) -> boo
 
 
 def _is_silent(view: StoreView, placement: VolumePlacement) -> bool:
-    """Return whether an unreachable primary can return with its data, unlike a node that was removed."""
+    """Return whether an unreachable primary can return, unlike a node that was removed."""
     return view.get(Node, placement.primary) is not None
+
+
+def _has_lost_data(placement: VolumePlacement) -> bool:
+    """Return whether the primary has reported that it has no data, as after its disk was replaced."""
+    state = placement.states.get(placement.primary, _STATE_WITH_DATA)
+    is_reverting = is_reinstating(placement) and state.preserved_volumes
+    return state.epoch == 0 and not is_reverting
+
+
+def _may_return_with_newer_data(view: StoreView, placement: VolumePlacement, replica_id: str) -> bool:
+    if not _is_silent(view, placement) or _has_lost_data(placement):
+        return False
+    return not has_final_sync(view, placement, replica_id)
 
 
 def _replace_unreachable_primary(
@@ -152,8 +169,13 @@ def _replace_unreachable_primary(
 
     ranks = rank_failover_nodes(view, group, promoted)
     choices = [_choose_replacement(view, member, ranks, ages) for member in replaceable]
-    longest_wait = round(max(choice.timeout for choice in choices) * SECOND)
-    wait = FailoverWait(timeout=max(slowest.failover_timeout, longest_wait))
+    if outdated := _await_user_if_outdated(view, replaceable, choices):
+        return FailoverDecision(wait=outdated, recheck_after=BLOCKED_POLL_INTERVAL)
+
+    longest = max(choices, key=lambda choice: choice.timeout)
+    wait = FailoverWait(timeout=slowest.failover_timeout)
+    if (timeout := round(longest.timeout * SECOND)) > wait.timeout:
+        wait = FailoverWait(timeout=timeout, extension_reason=longest.extension_reason)
     if promising_node := _find_promising_node(replaceable, choices):
         wait = FailoverWait(timeout=wait.timeout, promising_node=promising_node)
         return FailoverDecision(wait=wait, recheck_after=BLOCKED_POLL_INTERVAL)
@@ -210,6 +232,24 @@ def _describe_blocker(view: StoreView, unreachable: Sequence[VolumePlacement], s
     return next(filter(None, conflicts), "") or describe_failover_tie(view, silent)
 
 
+def _await_user_if_outdated(
+    view: StoreView, placements: Sequence[VolumePlacement], choices: Sequence[_Choice]
+) -> FailoverWait | None:
+    """Return the wait for `volume choose` if one of the replicas that would be promoted lacks too many writes."""
+    outdated = [
+        (placement, choice.node_id)
+        for placement, choice in zip(placements, choices, strict=True)
+        if is_node_reachable(view, choice.node_id) and is_replica_outdated(placement, choice.node_id)
+        if _may_return_with_newer_data(view, placement, choice.node_id)
+    ]
+    if not outdated:
+        return None
+
+    cause, remedy = explain_outdated_replica(view, *outdated[0])
+    node_ids = {placement.spec.name: node_id for placement, node_id in outdated}
+    return FailoverWait(blocker=f"{cause}. To keep them, {remedy}", outdated_replicas=node_ids)
+
+
 def _find_promising_node(placements: Sequence[VolumePlacement], choices: Sequence[_Choice]) -> str:
     """Return the ID of a chosen node that reports a promise for its volume, or ""."""
     for placement, choice in zip(placements, choices, strict=True):
@@ -244,33 +284,43 @@ def _choose_replacement(
         if not is_ready:
             silence = min(silence, ages.heartbeat_age(candidate.id))
 
-        timeout = _timeout_for_replica(view, placement, candidate.id, ages)
+        extension_reason = _explain_longer_wait(view, placement, candidate.id, ages)
+        timeout = _timeout_for_replica(view, placement, candidate.id, ages, bool(extension_reason))
         remaining = timeout - silence
         if is_ready or remaining > 0:  # even if it is unschedulable: the volume then moves without data loss
-            return _Choice(candidate.id, remaining, timeout)
+            return _Choice(candidate.id, remaining, timeout, extension_reason)
     return _Choice()
 
 
-def _timeout_for_replica(view: StoreView, placement: VolumePlacement, replica_id: str, ages: LeaderAges) -> float:
-    """Return the failover timeout in seconds. It is longer if the primary may be booting, with writes that the replica lacks.
-
-    That is the case after a shutdown without the final sync, and after a cluster-wide outage. The signs of such an outage are
-    that the replica's node has restarted, and that this leader has never heard from the primary. A user who requests
-    the failover has decided against that wait, but not against fencing.
-    """
+def _timeout_for_replica(
+    view: StoreView, placement: VolumePlacement, replica_id: str, ages: LeaderAges, is_extended: bool
+) -> float:
+    """Return the seconds of silence after which the replica may be promoted. It is never before the primary is fenced."""
     timeout = placement.failover_timeout / SECOND
     if not _is_silent(view, placement):
         return timeout
+    if is_extended:
+        return timeout * OUTAGE_TIMEOUT_FACTOR
+    return seconds_until_fenced(view, placement, replica_id, ages.has_reconnected)
 
-    fenced_after = seconds_until_fenced(view, placement, replica_id, ages.has_reconnected)
-    if placement.failover_request:
-        return fenced_after
+
+def _explain_longer_wait(view: StoreView, placement: VolumePlacement, replica_id: str, ages: LeaderAges) -> str:
+    """Return why the replica may lack more than the last seconds of writes, or why the primary is probably booting. Or return "".
+
+    A user who requests the failover has decided against that wait. The signs of a cluster-wide outage are that the replica's node
+    has restarted, and that this leader has never heard from the primary.
+    """
+    if placement.failover_request or not _may_return_with_newer_data(view, placement, replica_id):
+        return ""
+    if has_missed_final_sync(view, placement, replica_id):
+        return "the node shut down without its last sync"
+    if find_lag_report(placement, replica_id).is_failing:
+        return "its syncs were failing"
 
     leader_age = ages.leader_age()  # read first, because both ages grow
-    is_outage = placement.states[replica_id].restarted and ages.heartbeat_age(placement.primary) >= leader_age
-    if is_outage or has_missed_final_sync(view, placement, replica_id):
-        return timeout * OUTAGE_TIMEOUT_FACTOR
-    return fenced_after
+    if placement.states[replica_id].restarted and ages.heartbeat_age(placement.primary) >= leader_age:
+        return "the node may still be booting after a power failure"
+    return ""
 
 
 def _replace_forgotten_primary(
@@ -287,10 +337,8 @@ def _replace_forgotten_primary(
 
 
 def _replace_primary_without_data(view: StoreView, placement: VolumePlacement) -> _Choice:
-    """Choose the newest reachable replica if the connected primary reports no data, as after its disk was replaced."""
-    state = placement.states.get(placement.primary, _STATE_WITH_DATA)
-    is_reverting = is_reinstating(placement) and state.preserved_volumes
-    if state.epoch != 0 or is_reverting:
+    """Choose the newest reachable replica if the connected primary reports no data."""
+    if not _has_lost_data(placement):
         return _Choice()
 
     ready = (node.id for node in failover_candidates(view, placement, {}) if is_node_reachable(view, node.id))

@@ -30,7 +30,7 @@ from common.model import (
 from common.model.list_index import find_entries
 from common.model.shared import Mount
 from common.model.stop_reason import StopReason
-from common.model.volume_placement import TimeoutChange
+from common.model.volume_placement import ReplicaLag, TimeoutChange
 from common.project_paths import stack_of_project_volume
 from manager.loops.base import Requeue
 from manager.loops.volumes import volume_moves
@@ -51,6 +51,7 @@ from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.data_images import find_writer_images, merge_writer_images
 from manager.state.volumes.final_syncs import has_final_sync
 from manager.state.volumes.group_locations import find_socket_group_volumes
+from manager.state.volumes.replica_lag import find_lag_report, has_healthy_replica, next_unreachable_replicas
 from manager.state.volumes.reproducible import is_reproducible
 from manager.state.volumes.volume_lineage import (
     changed_volume_names,
@@ -190,6 +191,7 @@ class VolumePlacementLoop:
                     view, updated, blockers.get(member.move_target, ()), target_id
                 )
             preferred = replicas - Counter(member.replicas)
+            updated = replace(updated, unreachable_replicas=next_unreachable_replicas(view, updated))
             updated = replace(updated, replicas=select_replica_nodes(view, updated, preferred))
             if updated.primary != member.primary:
                 promoted[member.spec.name] = updated.primary
@@ -357,7 +359,13 @@ def _relevant_placement_fields(placement: object) -> object:
         id: (state.epoch, state.taken_at == EPOCH, state.error, state.accepted_timeout_change, state.promise_seconds)
         for id, state in placement.states.items()
     }
-    return replace(placement, states={}, version=Version(), updated_at=EPOCH), states
+    health = [_relevant_replica_health(placement, id) for id in placement.replicas]
+    return replace(placement, states={}, version=Version(), updated_at=EPOCH), states, health
+
+
+def _relevant_replica_health(placement: VolumePlacement, node_id: str) -> object:
+    report = find_lag_report(placement, node_id)
+    return has_healthy_replica(placement, node_id), report.is_unreachable, report == ReplicaLag()
 
 
 def _placements_for_key(view: StoreView, kind: str, id: str) -> Iterable[VolumePlacement]:

@@ -1,7 +1,7 @@
 """Selects the nodes for a volume's replicas and the candidates for its next primary, as pure functions of a view.
 
 A replica stays on its node while that node is suitable. A replica on an unsuitable node is dropped once enough other replicas are
-current.
+healthy. A node that the primary cannot reach is the last choice.
 """
 
 from __future__ import annotations
@@ -29,6 +29,12 @@ from manager.state.images.standby import lacks_standby_image
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volumes.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
 from manager.state.volumes.group_locations import find_socket_group_volumes
+from manager.state.volumes.replica_lag import (
+    REPLACEMENT_DELAY,
+    UNREACHABLE_RETRY_DELAY,
+    has_healthy_replica,
+    is_cut_off_from_primary,
+)
 from manager.state.volumes.volume_lineage import find_replica_states, has_current_replica
 from manager.state.volumes.volumes import (
     find_stable_version_volumes,
@@ -135,7 +141,7 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
     count = placement.spec.copies
     retained = sorted(
         (id for id in existing if _can_keep_replica(view, placement, id)),
-        key=lambda id: (not has_current_replica(placement, id), id),
+        key=lambda id: (not has_healthy_replica(placement, id), not has_current_replica(placement, id), id),
     )
     # The only manager comes last: if it fails, its replica cannot renew the primary's lease, so the writers are fenced.
     # Only a node that one of the volume's services cannot use is worse, such as one that lacks a read-only host path.
@@ -146,21 +152,26 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
         node = view.get(Node, id)
         return node is not None and not eligibility.accepts(NodeLoad(node))
 
-    is_short = sum(id != manager_id and not excludes_user(id) for id in retained) < count
+    def list_drawbacks(id: str) -> tuple[bool, bool, bool]:
+        return is_cut_off_from_primary(view, placement, id), excludes_user(id), id == manager_id
+
+    is_short = sum(not any(list_drawbacks(id)) for id in retained) < count
     new = [node.id for node in _rank_candidates(view, placement, retained, preferred)] if is_short else []
-    desired = sorted((*retained, *new), key=lambda id: (excludes_user(id), id == manager_id))[:count]
+    desired = sorted((*retained, *new), key=list_drawbacks)[:count]
     # The target of a move replaces no replica, because it is about to become the primary.
-    lasting = [id for id in desired if has_current_replica(placement, id) and id != placement.move_target]
+    lasting = [id for id in desired if has_healthy_replica(placement, id) and id != placement.move_target]
     if len(lasting) < count:
         desired += [id for id in existing if has_current_replica(placement, id)]
     return sorted({*desired, "" if placement.revert_to else placement.move_target} - {""})
 
 
 def next_replica_check(view: StoreView, placement: VolumePlacement) -> datetime | None:
-    """Return when to reconsider the replica nodes because a down node's grace period expires or a disk is full, or None."""
+    """Return when to reconsider the replica nodes because a grace period expires or a disk is full, or None."""
     nodes = [node for id in placement.replicas if (node := view.get(Node, id))]
     deadlines = [node.updated_at + DOWN_NODE_GRACE_PERIOD for node in nodes if node.status.state != "ready"]
     deadlines += [view.now + DOWN_NODE_GRACE_PERIOD for node in nodes if node.description.free_space == 0]
+    for since in placement.unreachable_replicas.values():
+        deadlines += [since + REPLACEMENT_DELAY, since + UNREACHABLE_RETRY_DELAY]
     return min((due for due in deadlines if due > view.now), default=None)
 
 

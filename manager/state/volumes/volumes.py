@@ -35,7 +35,7 @@ from common.model.list_index import find_entries
 from common.model.shared import Mount
 from common.model.slot_pin import AnonymousVolume
 from common.model.volume_copy import VOLUME
-from common.model.volume_placement import FAILOVER_NEVER, OUTAGE_TIMEOUT_FACTOR, FailoverRequest, FailoverWait
+from common.model.volume_placement import FAILOVER_NEVER, FailoverRequest, FailoverWait
 from common.project_paths import stack_of_project_volume
 from common.reasons import Reason
 from common.specs.inner_volumes import find_outer_mount
@@ -52,7 +52,6 @@ from manager.state.lookup import node_name
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import retained_versions, task_spec, task_template_at_version
 from manager.state.volumes.default_pins import FIRST_SLOT, is_pinned_by_default
-from manager.state.volumes.final_syncs import has_missed_final_sync
 from manager.state.volumes.inner_volumes import should_include_inner_volumes
 from manager.state.volumes.slot_volumes import slot_volume_names
 from manager.state.volumes.volume_lineage import (
@@ -423,11 +422,8 @@ def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:
 
     seconds = wait.timeout // SECOND
     if has_replica(view, placement):
-        if all(has_missed_final_sync(view, placement, node_id) for node_id in placement.states):
-            seconds = max(seconds, placement.failover_timeout // SECOND * OUTAGE_TIMEOUT_FACTOR)
-            return (
-                f", and will fail over to a replica after {seconds}s, because the node shut down without its last sync"
-            )
+        if wait.extension_reason:
+            return f", and will fail over to a replica after {seconds}s, because {wait.extension_reason}"
         replacement = "a replica"
     elif placement.spec.reprovision:
         replacement = "an empty volume"

@@ -82,7 +82,8 @@ class ReplicaLagTracker:
             if not _is_overdue(replica, placement, now):
                 continue
 
-            written_at = self.report.get(node_id, ReplicaLag()).at
+            previous = self.report.get(node_id, ReplicaLag())
+            written_at = previous.at
             refresh_interval = max(_MIN_REFRESH_INTERVAL, (now - replica.synced_at) * _REFRESH_RATIO)
             if signature is not None and signature == replica.signature:
                 written_at = EPOCH
@@ -92,7 +93,7 @@ class ReplicaLagTracker:
 
             pending = now - replica.pending_since
             is_unreachable = node_id in unreachable and pending >= OVERDUE_AFTER
-            is_failing = is_unreachable or (has_error and pending >= FAILING_AFTER)
+            is_failing = previous.is_failing or is_unreachable or (has_error and pending >= FAILING_AFTER)
             report[node_id] = ReplicaLag(at=written_at, is_failing=is_failing, is_unreachable=is_unreachable)
 
         has_changed = report != self.report

@@ -118,6 +118,7 @@ def test_dropped_replica_is_reported_for_as_long_as_its_node_has_the_data(primar
     primary.lags.set_placement(primary.placement, primary.now, primary.wall_time)
     primary.wait(100)
     assert primary.wall_time - primary.lags.report["b"].at <= timedelta(seconds=20)
+    assert primary.lags.report["b"].is_failing
 
     primary.lags.set_placement(replace(primary.placement, states={}), primary.now, primary.wall_time)
     assert primary.lags.report == {}
