@@ -21,7 +21,7 @@ from worker.storage.replication.extents import minimize_cow_extent_size, update_
 from worker.storage.replication.shadows import MIN_SHADOWED_SIZE
 
 ROUNDS = 9
-SNAPSHOT_INTERVAL = 5.0  # seconds, as the default sync interval
+SNAPSHOT_INTERVAL = 5.0  # seconds, as the default sync interval of a busy volume
 
 
 def main() -> Iterator[BenchResult]:
