@@ -1,5 +1,6 @@
 """Tests the verdicts on nodes, that predictions follow them, and a service's `platform`, in virtual time."""
 
+import random
 from typing import Any
 
 import pytest
@@ -256,3 +257,38 @@ def test_volume_fails_over_only_to_a_node_with_the_external_volume(holders: str,
     sim.set_node("b", state="down")
     sim.advance(600)
     assert volume.placement.primary == primary
+
+
+def generate_services(rng: random.Random) -> dict[str, Entry]:
+    """Return a stateless service and maybe its sidecar, each with random needs."""
+
+    def generate(**keys: Any) -> Entry:
+        deploy: Entry = {"resources": {"reservations": {"cpus": "1"}}}
+        if rng.random() < 0.3:
+            deploy["placement"] = {"constraints": [f"node.hostname!={rng.choice('ac')}"]}
+        needs = [each for each in (ON_AMD64, {"devices": [DEVICE]}) if rng.random() < 0.4]
+        return service(deploy, **keys, **{key: value for each in needs for key, value in each.items()})
+
+    return {"web": generate()} | ({"side": generate(**SIDECAR)} if rng.random() < 0.5 else {})
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_random_groups_ignore_platform_edits_and_drain_as_predicted(seed: int) -> None:
+    rng = random.Random(seed)
+    sim = Servers()
+    sim.attach_device(rng.choice(("b", "ab", "bc", "abc")))
+    services = generate_services(rng)
+    sim.up(**services)
+    before = {key: sim.live(key) for key in services}
+
+    services["web"].pop("platform", None)
+    services["web"] |= rng.choice(({}, ON_AMD64, {"platform": "linux/arm64"}))
+    sim.up(**services)
+    assert {key: sim.live(key) for key in services} == before
+
+    (node_id,) = sim.nodes_of()
+    predictions = ["--availability drain" in advice for advice in sim.advise(node_id)]
+    sim.set_node(node_id, availability="drain")
+    sim.advance(600)
+    outcomes = [sim.nodes_of(key) not in ([""], [node_id]) for key in services]
+    assert predictions == outcomes

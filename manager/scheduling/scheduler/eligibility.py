@@ -81,6 +81,7 @@ Obstacles = Collection[Obstacle]
 
 TRANSIENT = frozenset((Obstacle.AVAILABILITY, Obstacle.CAPACITY))  # they end without a change to the group
 MOVABLE = frozenset((Obstacle.VOLUME, Obstacle.NEIGHBOR))  # they end if the whole group moves, as in a drain
+_MET_BY_PRIMARY = frozenset((Obstacle.EXTERNAL_VOLUME, Obstacle.HOST_ITEM, Obstacle.DECLARED_PLATFORM))
 
 
 class Verdict(NamedTuple):
@@ -97,6 +98,7 @@ class Eligibility:
         self._group = group
         self._temporary = temporary
         self._needs_available_node = Obstacle.AVAILABILITY not in temporary
+        self._filters: list[NodeFilter] | None = None
 
     def judge(self, load: NodeLoad) -> Verdict:
         if self._needs_available_node and not is_schedulable(load):
@@ -110,6 +112,8 @@ class Eligibility:
         """Return the obstacle of `judge`, without the cost of describing it."""
         if self._needs_available_node and not is_schedulable(load):
             return Obstacle.AVAILABILITY
+        if self._filters is None:
+            self._filters = self.create_filters()
         for each in self._filters:
             if not each.accepts_node(load):
                 return each.obstacle
@@ -133,10 +137,6 @@ class Eligibility:
         if not self._temporary:
             return [*filters]
         return [each for each in filters if each.obstacle not in self._temporary]
-
-    @cached_property
-    def _filters(self) -> list[NodeFilter]:
-        return self.create_filters()
 
 
 class TaskGroup:
@@ -249,12 +249,12 @@ class TaskGroup:
 
         root, task = found
         group = TaskGroup(self.view, task, root.spec.task_template)
-        lasting = (each for each in group._list_lasting_filters() if each.obstacle is not Obstacle.NEIGHBOR)
-        return [MemberFilter(root.spec.name, each) for each in lasting]
+        filters = [*group._list_lasting_filters(), *map(DeclaredPlatformFilter, group._services_with_platform)]
+        return [MemberFilter(root.spec.name, each) for each in filters if each.obstacle is not Obstacle.NEIGHBOR]
 
     def _select_services_with_platform(self) -> list[Service]:
-        """Return the members to which rule 6 applies. The loop that creates a global task has already chosen its node."""
-        if self._service is None or not self.task.slot:
+        """Return the members to which rule 6 applies. A root decides for its followers, and a global task already has its node."""
+        if self._service is None or not self.task.slot or self.affinity.follows_member:
             return []
 
         services: list[Service] = []
@@ -293,7 +293,10 @@ class VolumeGroup:
                 yield ExemptingFilter(ReadOnlyPathFilter(self._view, requirement, Obstacle.UNREPORTED_PATH), exempt)
 
         primary = self._view.get(Node, self._primary_id)
-        if primary and _passes(self._list_placement_filters(), primary):  # otherwise, their placement wins
+        needs_primary = not _MET_BY_PRIMARY.issubset(temporary)
+        if (
+            primary and needs_primary and _passes(self._list_placement_filters(), primary)
+        ):  # otherwise, their placement wins
             yield from self._list_filters_met_by(primary)
 
         if Obstacle.PIN not in temporary:
