@@ -119,6 +119,7 @@ class AssignmentProcessor:
                 is_stored = await self._persist()
             notify_consumers(self._consumers, current, confirmed=confirmed)
             # The lease is not a consumer, because it must never be renewed for placements that it failed to apply.
+            self._lease.set_tasks(current.tasks.values())
             self._lease.set_desired(current.homes.values(), confirmed=confirmed, is_stored=is_stored)
             self._applied_placements_version = placements_version
             self._processed_position = position

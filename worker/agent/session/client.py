@@ -105,7 +105,8 @@ class ManagerSession:
 
     async def run(self) -> None:
         self._assignment_set.load()
-        self.lease.recover(self._assignment_set.current.homes.values())
+        stored = self._assignment_set.current
+        self.lease.recover(stored.homes.values(), stored.tasks.values())
         containers = await self.host.list_containers()
         async with asyncio.TaskGroup() as group:
             self._agent = agent = TaskAgent(
@@ -246,6 +247,7 @@ class ManagerSession:
             local_network_subnets=[*self._networks.local_subnets],
             peer_address=self.peer_server.address,
             wireguard=self._networks.wireguard_info(),
+            confirmed_leases=self.lease.confirmed_leases,
         )
 
     def _on_description_sent(self, description: NodeDescription) -> None:

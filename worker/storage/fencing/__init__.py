@@ -15,6 +15,7 @@ must have stopped its writers by then, even if it is partitioned or its daemon h
 * A promise ends early once the primary confirms that it no longer relies on it (promise_releases.py, held_promises.py).
 * A primary that reaches no other node suspends its writers long before the lease expires (isolation.py). They outlive
   the lease while they are frozen, and resume only if it is renewed at the same epochs (suspension.py).
+* With three managers, a sole writer of shared storage runs under the same lease, which only the managers renew (task_leases.py).
 
 Replication starts only after the first acknowledgment, so no replica exists before a lease does. Only tasks are fenced, not
 standalone containers, and not for volumes with manual failover.

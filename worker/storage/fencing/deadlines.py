@@ -56,7 +56,8 @@ class VolumeLeaseClock:
         self._promises[placement.spec.name, placement.epoch] = (sent_at, placement.spec.failover_after / SECOND)
 
     def lease_start(self, placements: Iterable[VolumePlacement]) -> float:
-        return min(max(self.last_acked_heartbeat, self._promised_start(placement)) for placement in placements)
+        """Return the start of a lease on all these volumes. Without any, only heartbeats renew it."""
+        return max(self.last_acked_heartbeat, min(map(self._promised_start, placements), default=0.0))
 
     def _promised_start(self, placement: VolumePlacement) -> float:
         """Return the start of a lease that ends with the replicas' promises, which a longer timeout does not extend."""

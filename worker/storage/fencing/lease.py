@@ -24,7 +24,7 @@ import structlog
 from common.aio.timeouts import wait_event
 from common.errors import Conflict, NotFound, Unavailable
 from common.fs.durable import write_file_atomically
-from common.model import VolumePlacement
+from common.model import Task, VolumePlacement
 from common.settings import DaemonSettings
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
@@ -47,6 +47,7 @@ from worker.storage.fencing.guard import WAKE_FIFO
 from worker.storage.fencing.held_promises import HeldPromises
 from worker.storage.fencing.offer_file import OfferFile
 from worker.storage.fencing.suspension import SuspensionVerdict, VolumeEpochs, judge_suspension, record_epochs
+from worker.storage.fencing.task_leases import TASK_LEASE_DURATION, TaskLeases
 
 LEASE_WAIT_TIMEOUT = 10.0  # seconds that a task waits, before it starts or stops, for a valid lease
 WATCHDOG_POLL_INTERVAL = 1.0  # seconds
@@ -70,7 +71,7 @@ class _SuspendedWriter(NamedTuple):
 
 
 class VolumeLease:
-    """Holds this node's lease on the replicated volumes for which it is the primary."""
+    """Holds this node's lease on the replicated volumes for which it is the primary, and on shared storage."""
 
     def __init__(
         self,
@@ -96,6 +97,8 @@ class VolumeLease:
         self.leased_volumes: Mapping[str, VolumePlacement] = {}  # placements that could fail over from this node
         self.has_leased_volumes = asyncio.Event()
         self.accepted_timeout_changes: Mapping[str, datetime] = {}  # those that the watchdog enforces, by volume name
+        self.confirmed_leases: list[str] = []  # the IDs of the task leases that the watchdog enforces
+        self._task_leases = TaskLeases()
         self._has_replicas = False  # whether this node is the primary of any replicated volume
         self._awaits_move = False  # whether a volume is moving here; its task must not wait for the first ack
         self._confirmed = False  # whether a manager has sent the placements
@@ -111,8 +114,9 @@ class VolumeLease:
         self.lease_clock = VolumeLeaseClock(min(self._inherited_starts.values(), default=0.0))
         self.held_promises = HeldPromises(clock, OfferFile(self._directory, boot_id()))
 
-    def recover(self, stored_placements: Iterable[VolumePlacement]) -> None:
-        """Apply the placements that the previous daemon stored, and adopt the writers that it suspended."""
+    def recover(self, stored_placements: Iterable[VolumePlacement], stored_tasks: Iterable[Task] = ()) -> None:
+        """Apply the assignments that the previous daemon stored, and adopt the writers that it suspended."""
+        self._task_leases.assign(stored_tasks, 0.0)
         self.set_desired(stored_placements, confirmed=False)
         for container in self._containers.list():
             if not container.suspended:
@@ -121,6 +125,13 @@ class VolumeLease:
             self._suspended[container.id] = _SuspendedWriter(container, epochs, self._clock())
             if not epochs and self._leased_placements(container) and self._clock() < self._expiry_time(container):
                 self.suspend_writer(container)  # version 0.5.0 recorded no epochs, and no failover is due yet
+
+    def set_tasks(self, tasks: Iterable[Task]) -> None:
+        """Apply the tasks' leases. Call `set_desired` next."""
+        had_leases = bool(self._task_leases)
+        self._task_leases.assign(tasks, self._clock())
+        if had_leases or self._task_leases:
+            self._deadlines_changed.set()
 
     def set_desired(
         self, placements: Iterable[VolumePlacement], *, confirmed: bool = True, is_stored: bool = True
@@ -146,7 +157,7 @@ class VolumeLease:
         Once started, the lease is renewed even while no volume needs it, so that it is still valid if a volume gains a replica later.
         """
         needs_ack = self._has_replicas or self._awaits_move or self._suspended or self.lease_clock.last_acked_heartbeat
-        return self._clock() if needs_ack else 0.0
+        return self._clock() if needs_ack or self._task_leases else 0.0
 
     def record_leader_ack(self, sent_at: float) -> None:
         """Renew the lease: the leader has acknowledged the heartbeat with timestamp `sent_at`."""
@@ -190,18 +201,18 @@ class VolumeLease:
 
     def time_remaining(self, container: Container) -> float | None:
         """Return the seconds until the container's stop signal is due (negative if overdue), or None if it needs no lease."""
-        placements = self._leased_placements(container)
-        if not placements:
+        lease = self._find_lease(container)
+        if lease is None:
             return None
-        deadline = self._build_deadline(container, placements)
+        placements, deadline = lease
         return seconds_until_stop(self._lease_start(placements, deadline), deadline.stop_after, self._clock())
 
     def _expiry_time(self, container: Container) -> float:
         """Return when the watchdog kills the container, or infinity if it needs no lease."""
-        placements = self._leased_placements(container)
-        if not placements:
+        lease = self._find_lease(container)
+        if lease is None:
             return float("inf")
-        deadline = self._build_deadline(container, placements)
+        placements, deadline = lease
         return self._lease_start(placements, deadline) + deadline.kill_after
 
     def _lease_start(self, placements: Sequence[VolumePlacement], deadline: FencingDeadline) -> float:
@@ -240,12 +251,11 @@ class VolumeLease:
 
     def _is_expired(self, container: Container) -> bool:
         """Return whether the container's lease has expired. It cannot expire before the first ack (see `wait_for_first_ack`)."""
-        placements = self._leased_placements(container)
-        return (
-            bool(placements)
-            and self.lease_clock.lease_start(placements) > 0
-            and (self.time_remaining(container) or 0) <= 0
-        )
+        lease = self._find_lease(container)
+        if lease is None:
+            return False
+        placements, _ = lease
+        return self.lease_clock.lease_start(placements) > 0 and (self.time_remaining(container) or 0) <= 0
 
     def fencing_reason(self, container: Container) -> str:
         """Return an explanation if the container was stopped by fencing, otherwise ""."""
@@ -255,21 +265,23 @@ class VolumeLease:
             return container.state.error
         if not (container.bundle / deadline_file.FENCED_MARKER).exists():
             return ""
-        return "stopped by fencing: this node lost contact with the managers, so the task's volumes may fail over to another node"
+        return "stopped by fencing: this node lost contact with the managers, so the task or its volumes may fail over to another node"
 
     async def run(self, on_timeout_accepted: Callable[[], None]) -> None:
         """Keep the deadline file current and the watchdog running while any task needs fencing."""
         while True:
-            if not (self.leased_volumes or self._written_deadlines):
+            if not (self.leased_volumes or self._task_leases or self._written_deadlines or self.confirmed_leases):
                 await self._deadlines_changed.wait()
             self._deadlines_changed.clear()
             self._review_suspensions()
             acceptable = self._find_acceptable_timeout_changes()
+            confirmable = self._list_confirmable_leases()
             try:
                 await self._sync_watchdog()
             except (OSError, Unavailable, subprocess.SubprocessError) as error:
                 log.error("failed to update the fencing watchdog", error=str(error))
             else:
+                self.confirmed_leases = confirmable
                 if acceptable != self.accepted_timeout_changes:
                     self.accepted_timeout_changes = acceptable
                     on_timeout_accepted()
@@ -281,6 +293,13 @@ class VolumeLease:
         return select_acceptable_timeout_changes(
             self.placements, self.node_id(), self.lease_clock, has_suspended=bool(self._suspended)
         )
+
+    def _list_confirmable_leases(self) -> list[str]:
+        """Return the leases of the running containers. Only `admit_task` could keep another one from starting late."""
+        if not self._task_leases or not self._is_stored:
+            return []
+        running = (task for task in self._containers.list() if task.running)
+        return sorted(filter(None, map(self._find_task_lease, running)))
 
     async def _sync_watchdog(self) -> None:
         self._write_deadlines()
@@ -294,7 +313,7 @@ class VolumeLease:
         if not self._directory.exists() or _probe_watchdog(self._directory, wake):
             return
         has_future_deadline = any(since and now < since + deadline.kill_after for since, deadline in pending)
-        if has_future_deadline or any(map(self._is_expired, self.running_writers())):
+        if has_future_deadline or any(self._is_expired(task) for task in self._containers.list() if task.running):
             await asyncio.to_thread(
                 start_detached_process, "worker.storage.fencing.guard", str(self._directory), self._directory / "log"
             )
@@ -366,12 +385,8 @@ class VolumeLease:
 
     def _write_deadlines(self) -> None:
         """Rewrite the deadline file if its tasks have changed. Raises Unavailable on failure."""
-        tasks = [task for task in self._containers.list() if _can_write(task)] if self.leased_volumes else []
-        entries = [
-            (placements, self._build_deadline(task, placements))
-            for task in tasks
-            if (placements := self._leased_placements(task))
-        ]
+        containers = self._containers.list() if self.leased_volumes or self._task_leases else []
+        entries = [lease for task in containers if _can_write(task) and (lease := self._find_lease(task))]
         has_obsolete_file = self._confirmed and self._has_inherited_file
         if entries == self._written_deadlines and not has_obsolete_file:
             return
@@ -411,8 +426,21 @@ class VolumeLease:
         written = {mount.name for mount in container.record.mounts if mount.type == "volume" and mount.rw}
         return [placement for name, placement in self.leased_volumes.items() if name in written]
 
-    def _build_deadline(self, container: Container, placements: Sequence[VolumePlacement]) -> FencingDeadline:
-        end = volume_lease_duration(placements)
+    def _find_task_lease(self, container: Container) -> str:
+        if container.removing:
+            return ""
+        task_id = container.labels.get(TASK_LABEL, "")
+        return self._task_leases.find_active_lease(task_id, self.lease_clock.last_acked_heartbeat)
+
+    def _find_lease(self, container: Container) -> tuple[Sequence[VolumePlacement], FencingDeadline] | None:
+        """Return the placements whose replicas can renew the container's lease, and its deadline. Return None if it needs none."""
+        placements = self._leased_placements(container)
+        durations = [volume_lease_duration(placements)] if placements else []
+        if self._find_task_lease(container):
+            return [], self._build_deadline(container, min([TASK_LEASE_DURATION, *durations]))
+        return (placements, self._build_deadline(container, min(durations))) if durations else None
+
+    def _build_deadline(self, container: Container, end: float) -> FencingDeadline:
         group = Cgroup(f"{self._cgroup_root}/{container.id}")
         signum = stop_signal(container)
         return FencingDeadline(

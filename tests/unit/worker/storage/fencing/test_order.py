@@ -22,6 +22,7 @@ async def test_placements_are_applied_before_later_heartbeat_acks(tmp_path: Path
     lease = SimpleNamespace(
         set_desired=lambda placements, **_: calls.append([placement.primary for placement in placements]),
         record_leader_ack=calls.append,
+        set_tasks=noop,
     )
     agent = SimpleNamespace(assign=noop, resend_statuses=noop)
     broken: Any = SimpleNamespace(set_desired=lambda *_, **__: 1 / 0)  # a failing consumer must not affect the lease
