@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from common.model.service import ServiceMode
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
+from common.specs.bind_mounts import mount_host_path
 from common.specs.project_mounts import is_unpinned_project_file
 from common.specs.volume_names import SLOT_TEMPLATE
 
@@ -23,6 +24,18 @@ def is_shared_storage(mount: Mount) -> bool:
     """Return whether the volume uses a driver or driver options, which usually means storage that all nodes share."""
     driver = mount.volume_options.driver_config if mount.volume_options else None
     return driver is not None and (driver.name not in ("", "local") or bool(driver.options))
+
+
+def find_network_storage(mount: Mount) -> str:
+    """Return the device or name of a volume that every node mounts from the same server, or ""."""
+    driver = mount.volume_options.driver_config if mount.volume_options else None
+    if driver is None or not is_shared_storage(mount) or mount_host_path(mount):
+        return ""
+    if driver.name not in ("", "local"):
+        return mount.source
+    device = driver.options.get("device", "")
+    is_node_local = driver.options.get("type") in ("tmpfs", "ramfs", "overlay") or device.startswith("/dev/")
+    return "" if is_node_local else device
 
 
 def has_volume_affinity(mode: ServiceMode, mount: Mount) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from common.errors import NoSpace, Unavailable
-from common.model import VolumePlacement
+from common.model import Task, VolumePlacement
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck
 from manager.dispatcher.sole_node import sleep_between_checks
 from manager.store.base import Store
@@ -68,12 +68,13 @@ class HeartbeatAcks:
         return LeaderHeartbeatAck(term, self._clock(), confirmed_at, self._store.view().revision)
 
     async def run(self) -> None:
-        """Periodically confirm leadership with a quorum, while this manager is the leader and any volume placement exists."""
+        """Periodically confirm leadership with a quorum, while this manager is the leader and a node may need a lease."""
         await run_while_leader(self._store, self._confirm_periodically)
 
     async def _confirm_periodically(self) -> None:
         while True:
-            if self._store.view().count(VolumePlacement):
+            view = self._store.view()
+            if view.count(VolumePlacement) or view.size(Task, "exclusive", "leased"):
                 await self._confirm_leadership()
             await sleep_between_checks(self._store, CONFIRM_INTERVAL)
 

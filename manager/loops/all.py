@@ -30,6 +30,7 @@ from manager.loops.stacks.node_policy import NodePolicyLoop
 from manager.loops.stacks.stack_gc import StackGarbageCollector
 from manager.loops.tasks.balance import TaskRebalancer
 from manager.loops.tasks.enforcer import ConstraintEnforcer
+from manager.loops.tasks.exclusive import ExclusiveTaskLoop
 from manager.loops.tasks.finishing import FinishingTaskLoop
 from manager.loops.tasks.node_waits import NodeWaitLoop
 from manager.loops.tasks.orphans import OrphanedTaskLoop
@@ -70,6 +71,7 @@ def create_control_loops(
         NodePolicyLoop(),
         SlotPinLoop(),
         SlotVolumeMoveLoop(),
+        ExclusiveTaskLoop(),
         NodeWaitLoop(),
         SlotHostnameLoop(),
         VolumeLineageLoop(),
@@ -92,7 +94,7 @@ def create_control_loops(
         SocketGroupLoop(usage),
         Scheduler(usage),
         SidecarGroupLoop(usage),
-        OrphanedTaskLoop(),
+        OrphanedTaskLoop(heartbeat_age),
         TaskReaper(),
         OneOffGarbageCollector(),
         StackGarbageCollector(),

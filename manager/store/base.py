@@ -165,7 +165,8 @@ class StoreView(Protocol):
         * Service: "static_address" (the addresses that its spec requests, see `static_address_key`).
         * Service: "routes" ("any" if it declares a route, and "with files" if one refers to a secret or config).
         * Network: "ingress" ("true" for the ingress network, whatever its name).
-        * Task: "image_wait" (the IDs of the nodes that pull its image for a drain), "exclusive" ("live", "retired" or "leased").
+        * Task: "image_wait" (the IDs of the nodes that pull its image for a drain),
+          "exclusive" ("live", "retired", "leased" or "service:<id>").
         * Task: "secret", "config" (IDs that its own spec references).
         * Service: "depends_on" (lowercase full names), "port" (claimed ports, as "80/tcp"), "volume" (mounted names, "{{" for
           templates), "web" ("shop.example.com/api"), "host" and "redirect" (route hostnames), "stack" (its stack label),

@@ -172,11 +172,12 @@ def task_phase_index_keys(task: Task) -> list[str]:
 
 
 def _exclusive_task_keys(task: Task) -> Iterable[str]:
-    """Return "live" or "retired" for an exclusive task that has not ended, and also "leased" if it has a lease."""
+    """Return "live" or "retired", "service:<id>" and possibly "leased" for an exclusive task that has not ended."""
     if not task.is_exclusive or task.status.state.terminal:
         return ()
     key = "live" if task.desired_state.order <= TaskState.COMPLETE.order else "retired"
-    return (key, "leased") if task.lease_id else (key,)
+    keys = (key, f"service:{task.service_id}")
+    return (*keys, "leased") if task.lease_id else keys
 
 
 def qualify_service_name(spec: ServiceSpec, name: str) -> str:

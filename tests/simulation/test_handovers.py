@@ -22,6 +22,7 @@ from common.model.node import ADDRESS_LOST_MESSAGE, CUT_OFF_MESSAGE
 from common.model.service import Dependency, Global, NetworkAttachmentConfig, ReplicatedJob, TaskRestartPolicy
 from common.model.shared import Mount
 from common.model.stop_reason import StopReason
+from common.model.task import NetworkUse
 from manager.dispatcher.endpoints import build_service_endpoint
 from manager.loops.tasks.scheduler import Scheduler
 from manager.stacks.services.rerun import start_service
@@ -53,6 +54,7 @@ class SlowCluster(Simulation):
         super().__init__()
         self.is_stateless = is_stateless and spec is not WRITER
         self.broken: set[str] = set()
+        self.closed: set[str] = set()  # the nodes on which it does not listen
         self.add_node("node1")
         deploy(self, spec)
         self.advance(START_TIME + 30)
@@ -63,7 +65,10 @@ class SlowCluster(Simulation):
 
     def behavior(self, task: Task) -> Behavior:
         fault = Fault(TaskState.STARTING, after=1) if task.node_id in self.broken else None
-        return Behavior(fault=fault, is_stateless=self.is_stateless, is_busy=True, start_time=START_TIME)
+        use = None if task.node_id in self.closed else NetworkUse(ports=(80,))
+        return Behavior(
+            fault=fault, is_stateless=self.is_stateless, is_busy=True, start_time=START_TIME, network_use=use
+        )
 
     def step(self, task: Task) -> bool:
         node = self.view.get(Node, task.node_id)
@@ -225,7 +230,8 @@ def test_successor_that_has_failed_for_good_is_reported_and_can_be_started_again
 
 
 def test_job_whose_successor_has_failed_for_good_fails_after_five_minutes() -> None:
-    cluster = SlowCluster(with_restart_condition(replace(SWARM, mode=JOB, endpoint_spec=EndpointSpec()), "none"))
+    template = replace(SWARM.task_template, restart_policy=TaskRestartPolicy(condition="on-failure", max_attempts=1))
+    cluster = SlowCluster(replace(SWARM, mode=JOB, endpoint_spec=EndpointSpec(), task_template=template))
     cluster.broken.add("node0")
     cluster.mark("node1", "down")
     cluster.run(299)
@@ -234,6 +240,35 @@ def test_job_whose_successor_has_failed_for_good_fails_after_five_minutes() -> N
     cluster.run(12)
     assert cluster.live_nodes() == []
     assert assess_health(cluster.view, cluster.service("web")).state == FAILED
+
+
+def test_job_without_a_restart_policy_waits_for_its_node_and_then_fails() -> None:
+    cluster = SlowCluster(with_restart_condition(replace(SWARM, mode=JOB, endpoint_spec=EndpointSpec()), "none"))
+    cluster.mark("node1", "down")
+    cluster.run(299)
+    assert cluster.live_nodes() == ["node1"]
+
+    cluster.run(12)
+    assert [task.id for task in cluster.tasks("web")] == [cluster.original.id]
+    assert assess_health(cluster.view, cluster.service("web")).state == FAILED
+
+
+@pytest.mark.parametrize("was_reported", [True, False])
+def test_successor_takes_over_only_once_it_listens(was_reported: bool) -> None:
+    cluster = SlowCluster(PROJECT)
+    if not was_reported:
+        cluster.closed.add("node1")
+        original = cluster.current(cluster.original)
+        cluster.commit(PutObject(replace(original, status=replace(original.status, network_use=None))))
+    cluster.closed.add("node0")
+    cluster.mark("node1", "down")
+    cluster.run(START_TIME + 30)
+    assert cluster.live_nodes() == ["node1", "node0"]
+
+    successor = cluster.live()[-1]
+    cluster.commit(PutObject(replace(successor, status=replace(successor.status, network_use=NetworkUse(ports=(80,))))))
+    cluster.run(1)
+    assert cluster.live_nodes() == ["node0"]
 
 
 def test_task_with_a_static_address_waits_for_its_node() -> None:

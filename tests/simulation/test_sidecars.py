@@ -17,12 +17,10 @@ from manager.dispatcher.standby_selections import StandbySelections
 from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.loops.updates.rollback import roll_back_service
 from manager.stacks.deploys.planner import plan_deploy
-from manager.stacks.deploys.side_effects import with_side_effects
-from manager.stacks.plans.plan import DeployPlan, DeployRejected
+from manager.stacks.plans.plan import DeployRejected
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import default_rollback_revision, get_stack_revision
 from manager.stacks.services.rerun import start_service
-from manager.state.services.health import assess_health
 from manager.state.tasks.scale import with_replica_count
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import task_spec
@@ -33,69 +31,14 @@ from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.confinement import confinement_violation
 from tests.harness.deploy_user import as_deploy_user
 from tests.harness.store_invariants import find_invariant_violations
-from tests.simulation.cluster import Simulation
 from tests.simulation.project_specs import with_container
 from tests.simulation.shutdowns import edit_node, report_shutdown
+from tests.simulation.sidecar_servers import NODES, Entry, Servers, service, sharer
 from tests.simulation.volumes import SimulatedVolume
 from tests.simulation.worker import Behavior, Fault
 
-NODES = ("a", "b", "c")
 REPLICATED = {"data": {"x-shoal": {"copies": 2, "failover_after": "30s"}}}
 USER = Caller(name="dev", role=DEPLOY, stacks=("shop",))
-Entry = dict[str, Any]
-
-
-def service(image: str = "good", *, node: str = "", deploy: Entry | None = None, **keys: Any) -> Entry:
-    common: Entry = {"labels": {COMPOSE_MODE_LABEL: "true"}, "restart_policy": {"condition": "any"}}
-    if node:
-        common["placement"] = {"constraints": [f"node.hostname{node}"]}
-    return {"image": image, "deploy": common | (deploy or {}), **keys}
-
-
-def sharer(image: str = "good", *, owner: str = "vpn", key: str = "network_mode", **keys: Any) -> Entry:
-    return service(image, **{key: f"service:{owner}", "depends_on": [owner], **keys})
-
-
-class Servers(Simulation):
-    """Runs the stack `shop` on three nodes. The image "broken" crashes."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.fails = lambda task: self.image_of(task) == "broken"
-        for node in NODES:
-            self.add_node(node)
-
-    def up(self, volumes: Entry | None = None, stack: str = "shop", **services: Entry) -> DeployPlan:
-        deployment = Deployment(project={"services": services, "volumes": volumes or {}})
-        planned = plan_deploy(self.view, prepare_deployment(stack, deployment), Vault(bytes(32)), ids=self.new_id)
-        planned = with_side_effects(self.view, planned)
-        self.commit(*planned.changes)
-        self.advance(60)
-        return planned.plan
-
-    def named(self, key: str) -> Service:
-        (found,) = self.view.find(Service, "name", f"shop_{key}")
-        return found
-
-    def image_of(self, task: Task) -> str:
-        return task_spec(self.view, task).container_spec.image.removesuffix(":latest")
-
-    def images(self, *keys: str) -> list[str]:
-        return [self.image_of(task) for key in keys for task in self.running(self.named(key).id)]
-
-    def node_of(self, *keys: str) -> str:
-        """Return the only node on which the services run."""
-        tasks = [self.running(self.named(key).id) for key in keys]
-        assert all(tasks), [self.explain(key) for key in keys]
-        (node,) = {task.node_id for each in tasks for task in each}
-        return node
-
-    def explain(self, key: str) -> str:
-        return assess_health(self.view, self.named(key)).reason
-
-    def change_node(self, id: str, **changes: str) -> None:
-        self.set_node(id, **changes)
-        self.advance(60)
 
 
 def test_chain_and_several_sharers_stay_together_through_drains_and_failures() -> None:
@@ -230,6 +173,27 @@ def deploy_with_volume(holder: str, **app: Any) -> tuple[Servers, SimulatedVolum
     volume = SimulatedVolume(cluster, "shop_data")
     replicate(volume)
     return cluster, volume
+
+
+@pytest.mark.parametrize("holder", ["vpn", "app"])
+@pytest.mark.parametrize("is_noticed", [False, True])
+def test_deploy_to_a_sharer_waits_for_the_failover_of_its_group(holder: str, is_noticed: bool) -> None:
+    group = {"vpn": service(), "app": sharer()}
+    group[holder] |= {"volumes": ["data:/data"]}
+    volumes = {"data": {"x-shoal": {"copies": 2}}}
+    cluster = Servers()
+    cluster.up(volumes, **group)
+    replicate(SimulatedVolume(cluster, "shop_data"))
+    home = cluster.node_of(*group)
+
+    cluster.step = lambda task, step=cluster.step: task.node_id != home and step(task)
+    if is_noticed:
+        cluster.set_node(home, state="down")
+    cluster.up(volumes, settle_time=3, **group | {"app": group["app"] | {"image": "next"}})
+    cluster.set_node(home, state="down")
+    cluster.advance(120)
+    assert cluster.images("app") == ["next"]
+    assert cluster.node_of(*group) != home
 
 
 def replicate(volume: SimulatedVolume) -> None:

@@ -326,14 +326,19 @@ def test_mounts_without_data_and_swarm_services_do_not_pin(cluster: Simulation, 
     assert not cluster.view.count(SlotPin)
 
 
-def test_declaring_a_path_as_shared_releases_a_waiting_task(cluster: Simulation) -> None:
+def test_declaring_a_path_as_shared_starts_no_second_writer(cluster: Simulation) -> None:
     home = start_crowded(cluster, "bind")
     cluster.set_node(home, state="down")
     cluster.advance(60)
     (settings,) = cluster.view.all(Cluster)
     cluster.commit(PutObject(replace(settings, shared_paths=["/srv"])))
     cluster.advance(60)
-    assert len(nodes_of(cluster) - {home}) == 1
+    assert not nodes_of(cluster)
+
+    other = next(node for node in cluster.view.all(Node) if node.id != home)
+    cluster.commit(*plan_repin(cluster.view, "db", other).changes)
+    cluster.advance(10)
+    assert nodes_of(cluster) == {other.id}
 
 
 def test_node_that_rejects_the_first_task_is_not_pinned(cluster: Simulation) -> None:

@@ -54,6 +54,8 @@ def repin(session: CliSession, name: str, node: str, source: str) -> None:
     """The service restarts on NODE, together with the services that share its host paths. Nothing is copied or deleted.
 
     To keep the data, stop the service and copy its host paths to NODE first. Anonymous volumes start empty.
+
+    If the service waits for a task on a node that does not respond, the wait ends. Make sure that this node is off.
     """
     announce_remote_target(session, "Service", name)
     with suppress(ApiError):  # a removed service keeps its pins

@@ -4,7 +4,8 @@ The successor has desired state READY, so that it can prepare. It starts once it
 (manager/state/services/finishing.py), and the restart delay (manager/loops/tasks/restart_backoff.py) has expired. If the predecessor failed
 during preparation, the successor is not even scheduled until then.
 
-After a boot, it also waits for its dependencies (manager/state/services/boot_order.py).
+After a boot, it also waits for its dependencies (manager/state/services/boot_order.py). A silent node does not end its wait for an
+exclusive task (manager/state/tasks/exclusive.py).
 
 On a drained node, a healthy task first waits until a suitable node has its image (manager/loops/images/drain_images.py). A task of a
 start-first service then keeps running until its successor is healthy.
@@ -36,7 +37,7 @@ from manager.loops.tasks.restart_backoff import (
     restart_due_at,
 )
 from manager.loops.tasks.silence_decision import Action, decide_on_silence
-from manager.loops.updates.handover import has_temporary_address
+from manager.loops.updates.handover import has_temporary_address, is_prepared
 from manager.loops.updates.ordered import can_evict, task_became_healthy
 from manager.scheduling.scheduler.evacuation import must_evacuate_task
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD, find_booting_dependency
@@ -48,6 +49,7 @@ from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.task_condition import slow_start_deadline
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.canary import is_update_paused
+from manager.state.tasks.exclusive import find_awaited_tasks, must_prepare_first
 from manager.state.tasks.held_containers import with_renewed_hold
 from manager.state.tasks.runs import active_job_runs, is_about_to_switch_version
 from manager.state.tasks.sidecars import with_template
@@ -83,6 +85,7 @@ _standby_report = attrgetter("standby_pulls", "standby_errors", "standby_version
 DRAIN_POLL_INTERVAL = timedelta(seconds=1)  # while a task on a drained node waits for its replacement
 IMAGE_POLL_INTERVAL = timedelta(seconds=5)  # while it waits for an image, in case other nodes become suitable
 FINISHING_POLL_INTERVAL = timedelta(seconds=1)  # while a task waits for a predecessor that is slow to stop
+EXCLUSIVE_POLL_INTERVAL = timedelta(seconds=2)  # while it waits for an exclusive task, which may be of another slot
 BOOT_POLL_INTERVAL = timedelta(seconds=0.5)  # while a task waits for a dependency after a boot
 
 
@@ -470,9 +473,11 @@ def _start_when_due(
     if is_about_to_switch_version(view, service, task):
         yield Requeue(f"slot:{slot_key(task)}", view.now + BOOT_POLL_INTERVAL)
         return
+    if must_prepare_first(service, task) or find_awaited_tasks(view, service, task):
+        yield Requeue(f"slot:{slot_key(task)}", view.now + EXCLUSIVE_POLL_INTERVAL)
+        return
     predecessors = [other for other in tasks if not should_task_run(other) and other.created_at <= task.created_at]
-    running = [each for each in predecessors if not is_task_stopped(view, each)]
-    running = [each for each in running if not is_presumed_lost(view, service, each)]
+    running = [each for each in predecessors if _may_be_running(view, service, each)]
     if awaited := find_awaited_predecessors(view, service, running, task):
         if any(each.status.finishing for each in awaited):
             yield Requeue(f"slot:{slot_key(task)}", view.now + FINISHING_POLL_INTERVAL)
@@ -485,6 +490,10 @@ def _start_when_due(
         yield Requeue(f"slot:{slot_key(task)}", view.now + BOOT_POLL_INTERVAL)
     else:
         yield PutObject(replace(task, desired_state=TaskState.COMPLETE if has_job_mode(service) else TaskState.RUNNING))
+
+
+def _may_be_running(view: StoreView, service: Service, task: Task) -> bool:
+    return not is_task_stopped(view, task) and not is_presumed_lost(view, service, task)
 
 
 def _tasks_awaiting_eviction(view: StoreView, service_id: str) -> Iterator[Task]:
@@ -504,6 +513,8 @@ def _affects_slot(change: ObjectChange) -> bool:
     if before and after and after.consecutive_restarts < before.consecutive_restarts:
         return True  # a deploy has reset the backoff
     if before and after and (before.image_wait, before.status.finishing) != (after.image_wait, after.status.finishing):
+        return True
+    if before and after and is_prepared(after) and not is_prepared(before):
         return True
     if before and after and is_handing_over(before) != is_handing_over(after):
         return True

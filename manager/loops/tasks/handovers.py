@@ -1,10 +1,12 @@
 """Ends the handover from a task on a silent node, the *original*, to its successor. Only one of them stays:
 
-1. While the node is down, the successor stays once it is ready. One that fails for good may only lack something on that node, so
-   the original remains. Only a job, which needs a result, gives up on it after RUN_WAIT.
+1. While the node is down, the successor stays once it is ready and listens, as do those of its whole sidecar group. One that fails
+   for good may only lack something on that node, so the original remains. Only a job that has used up its attempts gives up
+   on it after RUN_WAIT.
 2. While the manager may be the one cut off, both keep running.
 3. If the node returns first, the original stays, and the successor is withdrawn. The successor stays instead if the original is
    unhealthy, or is stateless and did not start first.
+4. Of a service that shares a namespace, the task next to the owner's stays.
 
 A node that returns from a power failure needs a moment to report its dead tasks. A stateless successor that has started therefore
 keeps running for STATUS_REPORT_PERIOD. Any other is withdrawn immediately, because it may write to the original's data.
@@ -13,6 +15,7 @@ keeps running for STATUS_REPORT_PERIOD. Any other is withdrawn immediately, beca
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import timedelta
 
 from msgspec.structs import replace
 
@@ -22,20 +25,30 @@ from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue
 from manager.loops.tasks.silence_decision import RUN_WAIT, find_wait_start
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD
+from manager.state.services.holds import published_tcp_targets, reported_ports
 from manager.state.services.kinds import runs_to_completion
 from manager.state.services.stateless import is_stateless
 from manager.state.tasks.runs import has_task_started
+from manager.state.tasks.sidecars import find_current_node, list_live_tasks, list_other_members, list_owners
 from manager.state.tasks.slots import has_job_mode, is_slot_finished, remove_task, should_task_run, shut_down_task
 from manager.store.base import Change, PutObject, StoreView
 from manager.store.indices import slot_key
+
+OWNER_POLL_INTERVAL = timedelta(seconds=0.5)  # while the handover of a namespace's owner is undecided
 
 
 def has_successor_taken_over(view: StoreView, service: Service, original: Task, node: Node) -> bool:
     """Return whether the original, whose node is silent, is no longer needed."""
     if node.status.is_cut_off:
         return False
+    others = ((member, task) for member in list_other_members(view, service) for task in list_live_tasks(view, member))
+    originals = [(service, original), *((member, task) for member, task in others if task.awaits_successor)]
+    return all(_is_replaceable(view, member, task) for member, task in originals)
+
+
+def _is_replaceable(view: StoreView, service: Service, original: Task) -> bool:
     successors = _list_successors(view, original)
-    if any(_is_ready(successor, original) for successor in successors):
+    if any(_is_ready(service, successor, original) for successor in successors):
         return True
     if not successors or not runs_to_completion(view, service):
         return False
@@ -48,6 +61,15 @@ def has_successor_taken_over(view: StoreView, service: Service, original: Task, 
 
 def settle_handover(view: StoreView, service: Service, original: Task, key: str) -> Iterator[Change | Requeue]:
     """Yield the changes for an original whose node has returned. `key` is requeued while its status may be outdated."""
+    owners = list_owners(view, service)
+    if any(task.awaits_successor for owner in owners for task in list_live_tasks(view, owner)):
+        yield Requeue(key, view.now + OWNER_POLL_INTERVAL)
+        return
+    if owners:
+        is_next_to_owners = all(find_current_node(view, owner) == original.node_id for owner in owners)
+        yield from _end_handover(view, original, keeps_original=is_next_to_owners)
+        return
+
     successors = _list_successors(view, original)
     live = [task for task in successors if should_task_run(task)]
     report_deadline = pending_deadline(original.updated_at, STATUS_REPORT_PERIOD, view.now)
@@ -57,7 +79,12 @@ def settle_handover(view: StoreView, service: Service, original: Task, key: str)
         return
 
     is_behind = can_overlap and any(_has_head_start(successor, original) for successor in live)
-    if is_behind or any(_supersedes(successor, original) for successor in live):
+    is_superseded = any(_supersedes(service, successor, original) for successor in live)
+    yield from _end_handover(view, original, keeps_original=not (is_behind or is_superseded))
+
+
+def _end_handover(view: StoreView, original: Task, *, keeps_original: bool) -> Iterator[Change]:
+    if not keeps_original:
         yield shut_down_task(original, StopReason.NODE_DOWN)
         return
     yield PutObject(replace(original, awaits_successor=False))
@@ -80,24 +107,33 @@ def _list_successors(view: StoreView, original: Task) -> list[Task]:
     return [task for task in tasks if task.replaces == original.id and task.desired_state is not TaskState.REMOVE]
 
 
-def _is_ready(successor: Task, original: Task) -> bool:
+def _is_ready(service: Service, successor: Task, original: Task) -> bool:
     """A failing health check that the original had too is no reason to wait."""
-    if not should_task_run(successor):
+    if not should_task_run(successor) or successor.status.state is not TaskState.RUNNING:
         return False
-    if successor.status.state is TaskState.COMPLETE:
-        return successor.desired_state is TaskState.COMPLETE  # a job
-    if successor.status.state is not TaskState.RUNNING:
-        return False
-    return successor.status.healthy or _is_unhealthy(original)
+    return _is_unhealthy(original) or (successor.status.healthy and _listens_like(service, successor, original))
 
 
-def _supersedes(successor: Task, original: Task) -> bool:
+def _listens_like(service: Service, successor: Task, original: Task) -> bool:
+    """Return whether the successor listens, if the original may serve. That one may have opened its ports after its last report."""
+    published = set(published_tcp_targets(service))
+    served = set(reported_ports(original))
+    opened = set(reported_ports(successor))
+    if not served:
+        has_address = any(attachment.addresses for attachment in successor.networks_attachments)
+        return bool(opened) or not (
+            published and has_address
+        )  # a worker reports the ports only of a task with an address
+    return bool(opened) and opened >= served & published  # other ports may differ with each start
+
+
+def _supersedes(service: Service, successor: Task, original: Task) -> bool:
     """Return whether the successor is the better task, although the original's node has returned."""
     if _is_unhealthy(original) or successor.spec_version != original.spec_version:
         return True
     if successor.desired_state is TaskState.COMPLETE and successor.status.state is TaskState.COMPLETE:
         return True
-    return original.status.state is not TaskState.RUNNING and _is_ready(successor, original)
+    return original.status.state is not TaskState.RUNNING and _is_ready(service, successor, original)
 
 
 def _has_head_start(successor: Task, original: Task) -> bool:

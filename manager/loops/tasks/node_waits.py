@@ -10,7 +10,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from common.model import Node, Service, Task, VolumePlacement
+from common.model import Node, Service, Task, TaskState, VolumePlacement
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue
 from manager.loops.tasks.handovers import (
@@ -20,6 +20,9 @@ from manager.loops.tasks.handovers import (
     withdraw_successors,
 )
 from manager.loops.tasks.silence_decision import Action, decide_on_silence, find_wait_start
+from manager.state.lookup import node_name
+from manager.state.tasks.exclusive import runs_without_retries
+from manager.state.tasks.sidecars import is_in_sidecar_group
 from manager.state.tasks.slots import should_task_run, shut_down_task
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -48,14 +51,14 @@ class NodeWaitLoop:
 
     def start(self, view: StoreView) -> Iterable[str]:
         silent = [node.id for node in view.find(Node, "silent", "true")]
-        awaited = [task.node_id for task in view.all(Task) if task.waited_for_node]
+        awaited = [task.node_id for task in view.all(Task) if _has_recorded_wait(task)]
         return dict.fromkeys(f"node:{id}" for id in (*silent, *awaited))
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         if kind == "task":
             task = view.get(Task, id)
-            return [*_reconcile_task(view, task)] if task and task.waited_for_node else []
+            return [*_reconcile_task(view, task)] if task and _has_recorded_wait(task) else []
         return [step for task in view.find(Task, "node", id) for step in _reconcile_task(view, task)]
 
 
@@ -63,8 +66,12 @@ def _reachability(node: Node) -> tuple[str, bool, bool]:
     return node.status.state, node.status.is_silent, node.status.may_have_failed
 
 
+def _has_recorded_wait(task: Task) -> bool:
+    return task.waited_for_node or bool(task.node_wait_reason)
+
+
 def _task_keys(task: Task) -> Iterator[str]:
-    if task.waited_for_node:
+    if _has_recorded_wait(task):
         yield f"task:{task.id}"
     if task.replaces:
         yield f"task:{task.replaces}"
@@ -95,20 +102,31 @@ def _update_wait(view: StoreView, service: Service, task: Task, node: Node) -> I
         if task.node_wait_reason:  # otherwise, the restart loop replaces it in one commit
             yield shut_down_task(task, StopReason.NODE_DOWN)
         return
+    if action is Action.FAIL:
+        yield _fail_task(view, task, node)
+        return
     if task.awaits_successor and has_successor_taken_over(view, service, task, node):
         yield shut_down_task(task, StopReason.NODE_DOWN)
+        if is_in_sidecar_group(view, service):
+            yield Requeue(f"node:{node.id}", view.now)  # the other members were waiting for this one
         return
 
     waiting = replace(
         task,
         node_wait_reason=reason,
         node_wait_started_at=find_wait_start(view, task),
-        waited_for_node=True,
+        waited_for_node=not runs_without_retries(view, service),  # which would run again after any exit
         awaits_successor=action is Action.HAND_OVER,
     )
     if waiting != task:
         yield PutObject(waiting)
     yield Requeue(f"node:{node.id}", view.now + WAIT_POLL_INTERVAL)
+
+
+def _fail_task(view: StoreView, task: Task, node: Node) -> PutObject:
+    error = f"node {node_name(node)} is down, so the result of this run is unknown"
+    status = replace(task.status, timestamp=view.now, state=TaskState.FAILED, message="failed", err=error)
+    return PutObject(replace(task, status=replace(status, stop_reason=StopReason.NODE_DOWN.value)))
 
 
 def _end_wait(view: StoreView, service: Service, task: Task) -> Iterator[Change | Requeue]:

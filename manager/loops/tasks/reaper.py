@@ -16,6 +16,7 @@ from common.model.stop_reason import StopReason
 from common.reasons import BOOT_REASONS
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.tasks.restart_backoff import is_task_start_held
+from manager.state.tasks.exclusive import may_still_run
 from manager.state.tasks.slots import (
     is_on_lost_node,
     is_task_stopped,
@@ -117,7 +118,9 @@ def _reap_slot(view: StoreView, slot: str) -> Iterator[Change]:
         leftovers = (task for task in tasks if task.desired_state != TaskState.REMOVE)
         yield from (remove_task(task, StopReason.SERVICE_REMOVED) for task in leftovers)
     removing = [task for task in tasks if task.desired_state == TaskState.REMOVE]
-    yield from (DeleteObject(task) for task in removing if is_task_stopped(view, task))
+    yield from (
+        DeleteObject(task) for task in removing if is_task_stopped(view, task) and not may_still_run(view, task)
+    )
     yield from map(DeleteObject, _excess_history(view, [task for task in tasks if task not in removing]))
 
 

@@ -17,6 +17,7 @@ from common.clock import pending_deadline
 from common.model import EPOCH, Cluster, Node, Service, SlotPin, Task, TaskSpec, TaskState, TaskStatus, VolumePlacement
 from common.reasons import Reason
 from manager.loops.base import Requeue, TaskEvent
+from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.chooser import NodeChooser
 from manager.scheduling.scheduler.eligibility import (
     TaskGroup,
@@ -28,6 +29,9 @@ from manager.scheduling.scheduler.pins import NodeAffinity, has_slot_affinity
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.takeover import find_takeover
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
+from manager.state.tasks.exclusive import describe_exclusive_wait, find_awaited_tasks
+from manager.state.tasks.sidecars import list_owners
+from manager.state.tasks.silent_tasks import is_on_silent_node
 from manager.state.tasks.slots import FAILURE_STATES, PENDING_MESSAGE
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.default_pins import may_pin_first_slot
@@ -42,6 +46,7 @@ from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 BATCH_SIZE = 5000  # tasks per commit
 ERROR_REFRESH_INTERVAL = timedelta(minutes=1)
+_WAITS_WITHOUT_ERROR = (Reason.AWAITS_NODE_REPORTS, Reason.EARLIER_TASK_WAIT)
 _FREE_AMOUNT_PATTERN = re.compile(r"at most \S+ available|none available")
 
 
@@ -182,6 +187,9 @@ def _schedule_group(
     for task in chain((first,), tasks):
         if _awaits_withdrawal(view, task):
             continue
+        if wait := _describe_exclusive_wait(view, task):
+            yield from _record_exclusive_wait(view, task, wait)
+            continue
         load = available = chooser.choose_node(task)
         if load is None and (takeover := find_takeover(view, task, group, ready)):
             load, available = takeover
@@ -213,7 +221,7 @@ def _record_report_wait(view: StoreView, tasks: Iterable[Task], message: str) ->
 
 
 def _without_report_wait(status: TaskStatus) -> TaskStatus:
-    return replace(status, message=PENDING_MESSAGE) if status.reason == Reason.AWAITS_NODE_REPORTS else status
+    return replace(status, message=PENDING_MESSAGE) if status.reason in _WAITS_WITHOUT_ERROR else status
 
 
 def _awaits_withdrawal(view: StoreView, task: Task) -> bool:
@@ -225,12 +233,31 @@ def _awaits_withdrawal(view: StoreView, task: Task) -> bool:
     return node is not None and not node.status.is_silent
 
 
+def _describe_exclusive_wait(view: StoreView, task: Task) -> str:
+    """Return why the task gets no node yet, or "". A held task can prepare while its predecessor's node responds."""
+    service = view.get(Service, task.service_id)
+    for other in find_awaited_tasks(view, service, task) if service else ():
+        if not is_task_start_held(task) or is_on_silent_node(view, other):
+            return describe_exclusive_wait(view, other)
+    return ""
+
+
+def _record_exclusive_wait(view: StoreView, task: Task, wait: str) -> Iterator[Task]:
+    if task.status.message != wait:
+        status = replace(task.status, timestamp=view.now, message=wait, err="")
+        yield replace(task, status=status.with_reason(Reason.EARLIER_TASK_WAIT))
+
+
 def _classify_rejection(view: StoreView, task: Task, locality: VolumeLocalityFilter, affinity: NodeAffinity) -> Reason:
     if affinity.awaits_owner:
         return Reason.OWNER_WAIT
     service = view.get(Service, task.service_id)
     member_volumes = locate_member_volumes(view, service) if service else {}
-    if wait := find_volume_wait(view, (*locality.missing_volumes, *member_volumes)):
+    is_sharer = service is not None and bool(
+        list_owners(view, service)
+    )  # its owner's node hides what it lacks elsewhere
+    own_volumes = locality.volume_nodes if is_sharer else locality.missing_volumes
+    if wait := find_volume_wait(view, (*own_volumes, *member_volumes)):
         return wait
     if any(node.status.is_cut_off for node in view.find(Node, "silent", "true")):
         return Reason.NODES_CUT_OFF

@@ -4,7 +4,7 @@
 2. A root stops if a member cannot start next to it, and the root's replacement has a node that suits the group. That happens after
    a member's volume has moved or failed over, or a member was repinned or has new constraints.
 
-As in a drain, the replacements are scheduled as usual.
+As in a drain, the replacements are scheduled as usual. During a handover, the group runs on two nodes (handovers.py).
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class SidecarGroupLoop:
     def _is_left_behind(self, view: StoreView, service: Service, task: Task) -> bool:
         node = view.get(Node, task.node_id)
         template = task_spec(view, task)
-        if node is None or template is None or service.pending_delete or service.stopped:
+        if node is None or template is None or service.pending_delete or service.stopped or task.awaits_successor:
             return False
         if has_job_mode(service) and (has_task_started(task) or node.status.is_silent):
             return False  # its node interrupts it when the owner stops
@@ -100,10 +100,18 @@ def _availability(node: object) -> object:
 
 def _has_owner_left(view: StoreView, name: str, node: Node) -> bool:
     owner = find_owner(view, name)
+    if owner and _is_handover_on_node(view, owner, node):
+        return False
     node_id = find_current_node(view, owner) if owner else ""
     if node_id:
         return node_id != node.id
     return node.spec.availability == "drain" or not node.status.is_in_service
+
+
+def _is_handover_on_node(view: StoreView, owner: Service, node: Node) -> bool:
+    """Return whether the owner's original or its successor is on the node, and either may still stay."""
+    tasks = [*list_live_tasks(view, owner)]
+    return any(task.awaits_successor for task in tasks) and any(task.node_id == node.id for task in tasks)
 
 
 def _is_needed_elsewhere(view: StoreView, root: Service, task: Task, node: Node) -> bool:

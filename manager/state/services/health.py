@@ -31,6 +31,7 @@ from manager.state.services.port_conflicts import check_port_reachability
 from manager.state.services.stop_order import describe_stop_wait
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
+from manager.state.tasks.exclusive import describe_exclusive_wait, find_unreachable_awaited_tasks, is_migration
 from manager.state.tasks.held_containers import find_held_containers
 from manager.state.tasks.runs import active_job_runs, last_run_error
 from manager.state.tasks.sidecars import list_owners
@@ -159,6 +160,7 @@ def _assess_active_service(view: StoreView, service: Service, counts: TaskCounts
     return (
         _assess_dependencies(view, service)
         or _assess_disruption(view, service)
+        or _assess_exclusive_wait(view, service)
         or _assess_node_wait(view, service, counts)
         or _assess_boot_wait(view, service)
         or _assess_task_errors(view, service)
@@ -285,6 +287,17 @@ def _assess_disruption(view: StoreView, service: Service) -> Assessment | None:
     for task in view.find(Task, "service", service.id) if service.spec.one_by_one else ():
         if (other := find_disruption_blocker(view, service, task)) and is_task_stuck(view, other):
             return Assessment(DEGRADED, describe_sibling_task_wait(view, service, other))
+    return None
+
+
+def _assess_exclusive_wait(view: StoreView, service: Service) -> Assessment | None:
+    """Report a wait for an exclusive task. One whose volume keeps the service on its node is reported by that volume."""
+    for task in find_unreachable_awaited_tasks(view, service):
+        has_own_reason = is_migration(view, service) or pinned_volume_names(
+            view, service, task, service.spec.task_template
+        )
+        if not (should_task_run(task) and has_own_reason):
+            return Assessment(DEGRADED, describe_exclusive_wait(view, task), Reason.EARLIER_TASK_WAIT)
     return None
 
 

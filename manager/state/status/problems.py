@@ -122,6 +122,8 @@ def _suggest_remedy_outside_service(service: Service, health: ServiceHealth) -> 
         return f"have an admin restore the volume or choose its data, as `shoal service ps --no-trunc {name}` shows"
     if health.cause in (Reason.NODE_DOWN, Reason.NODES_CUT_OFF):
         return "bring the node back: see `shoal node ls`"
+    if health.cause == Reason.EARLIER_TASK_WAIT:
+        return f"bring the node back, or make sure that it is off, and run `shoal service repin {name} OTHER_NODE`"
     if health.cause == Reason.NO_SUITABLE_NODE:
         return "compare the service's reservations, constraints and volumes with `shoal node ls`, or add a node"
     return ""

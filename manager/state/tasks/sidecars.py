@@ -18,7 +18,7 @@ from common.compose.names import STACK_LABEL
 from common.compose.sidecars import list_group_owner_names, list_owner_names
 from common.model import Service, Task, TaskSpec, TaskState
 from common.one_off import ONE_OFF_LABEL
-from manager.state.tasks.slots import has_job_mode, should_task_run
+from manager.state.tasks.slots import has_job_mode, is_handing_over, should_task_run
 from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
 
@@ -76,8 +76,12 @@ def list_live_tasks(view: StoreView, service: Service) -> Iterator[Task]:
 
 
 def find_current_node(view: StoreView, service: Service) -> str:
-    """Return the ID of the node on which the service runs or is about to, or "". A prepared replacement does not count yet."""
-    assigned = (task for task in list_live_tasks(view, service) if task.status.state.order >= TaskState.ASSIGNED.order)
+    """Return the ID of the node on which the service runs or is about to, or "". A prepared replacement does not count yet.
+
+    A task on a silent node has yielded to its successor.
+    """
+    live = (task for task in list_live_tasks(view, service) if not is_handing_over(task))
+    assigned = (task for task in live if task.status.state.order >= TaskState.ASSIGNED.order)
     current = min(assigned, key=lambda task: (task.slot, task.created_at), default=None)
     return current.node_id if current else ""
 

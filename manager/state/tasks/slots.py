@@ -222,7 +222,7 @@ def _initial_desired_state(service: Service, *, ready: bool) -> TaskState:
     container = service.spec.task_template.container_spec
     if awaits_dependencies(service):
         return TaskState.PENDING if container and container.volumes_from else TaskState.READY
-    if ready:
+    if ready or (service.spec.schedule and runs_at_most_once(service)):  # see `must_prepare_first`
         return TaskState.READY
     return TaskState.COMPLETE if has_job_mode(service) else TaskState.RUNNING
 
@@ -254,7 +254,8 @@ def _stop_task(task: Task, desired_state: TaskState, reason: StopReason) -> PutO
         recorded = reason_for_ended_task(task.status)
     else:
         recorded = reason.value
-    return PutObject(replace(task, desired_state=desired_state, stop_reason=recorded))
+    is_exclusive = task.is_exclusive and task.desired_state.order > TaskState.READY.order  # a held task never starts
+    return PutObject(replace(task, desired_state=desired_state, stop_reason=recorded, is_exclusive=is_exclusive))
 
 
 def restart_policy(service: Service) -> TaskRestartPolicy:

@@ -1,4 +1,7 @@
-"""Pins a service to another node at a user's request. No data is copied."""
+"""Pins a service to another node at a user's request. No data is copied.
+
+The user has made sure that a silent node is off, so this also ends the wait for an exclusive task (manager/state/tasks/exclusive.py).
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.errors import Conflict, InvalidArgument, NotFound
+from common.ids import random_object_id
 from common.model import Node, Service, SlotPin, Task
 from common.model.stop_reason import StopReason
 from manager.state.lookup import find_object, node_name
-from manager.state.tasks.sidecars import list_other_members
-from manager.state.tasks.slots import has_job_mode, should_task_run, shut_down_task
+from manager.state.tasks.exclusive import find_unreachable_awaited_tasks, record_certain_stop
+from manager.state.tasks.sidecars import is_in_sidecar_group, list_live_tasks, list_other_members
+from manager.state.tasks.slots import choose_task_version, has_job_mode, new_task, should_task_run, shut_down_task
 from manager.state.volumes.colocation import SERVICE_LINKS, find_group
 from manager.state.volumes.slot_pins import (
     current_slot_pins,
@@ -47,6 +52,8 @@ def plan_repin(view: StoreView, name: str, target: Node, source: str = "") -> Re
     own = _service_pins(view, service) if service else [*view.find(SlotPin, "service", name)]
     if service is None and not own:
         raise NotFound(f"service {name} not found", ("service", name))
+    if service and not own and (awaited := find_unreachable_awaited_tasks(view, service)):
+        return Repin([*_restart_unpinned(view, service, awaited, target)], [service.spec.name], [])
     source_id = _select_source(name, own, source)
     if source_id == target.id:
         return Repin([], [], [])
@@ -58,11 +65,34 @@ def plan_repin(view: StoreView, name: str, target: Node, source: str = "") -> Re
     pins = _linked_pins(view, own, members, source_id)
 
     changes = [change for pin in pins for change in move_pin(view, pin, target)]
-    tasks = (task for member in members for task in _tasks_on_node(view, member, source_id))
-    changes += [shut_down_task(task, StopReason.REPINNED) for task in tasks]
+    changes += _stop_tasks(view, members, source_id)
     names = {pin.service_name for pin in pins} | {member.spec.name for member in members}
     stays = _describe_abandoned_data(view, pins, own)
     return Repin(changes, sorted(names - {""}), stays)
+
+
+def _stop_tasks(view: StoreView, members: Sequence[Service], node_id: str) -> list[Change]:
+    tasks = (task for member in members for task in _tasks_on_node(view, member, node_id))
+    stops = {task.id: shut_down_task(task, StopReason.REPINNED) for task in tasks}
+    for member in members:
+        awaited = (task for task in find_unreachable_awaited_tasks(view, member) if task.node_id == node_id)
+        stops |= {task.id: record_certain_stop(view, task, StopReason.REPINNED) for task in awaited}
+    return [*stops.values()]
+
+
+def _restart_unpinned(view: StoreView, service: Service, awaited: Sequence[Task], target: Node) -> Iterator[Change]:
+    """Give up on the awaited tasks, and start the next one on `target`, unless other rules decide its node."""
+    yield from (record_certain_stop(view, task, StopReason.REPINNED) for task in awaited)
+
+    placement = service.spec.task_template.placement
+    if (placement and placement.constraints) or is_in_sidecar_group(view, service) or placed_volume_names(service):
+        return
+    for task in list_live_tasks(view, service):
+        if not task.node_id:
+            yield PutObject(replace(task, node_id=target.id))
+        elif task in awaited and not has_job_mode(service):
+            version = choose_task_version(service, (task,), task)
+            yield PutObject(new_task(service, random_object_id(), slot=task.slot, node_id=target.id, version=version))
 
 
 def _linked_pins(view: StoreView, own: Sequence[SlotPin], members: Sequence[Service], source_id: str) -> list[SlotPin]:
