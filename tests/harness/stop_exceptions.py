@@ -19,7 +19,7 @@ from typing import NamedTuple
 DEAD_HOST_GRACE_PERIOD = 5.0  # seconds, for a host that does not even complete a TCP handshake
 SILENT_NODE_GRACE_PERIOD = 15.0  # seconds without a heartbeat, for a host that does
 HUNG_DISK_AFTER = 60.0  # seconds without a completed write
-FREEZE_AFTER = 4.0  # seconds without a response from a manager's or replica's host
+FREEZE_AFTER = 4.0  # seconds without a response from the hosts of a replica and of a majority of the managers
 FENCE_AFTER = 45.0  # seconds without a lease renewal, with the default `failover_after` and stop grace period
 FAILOVER_AFTER = 60.0  # seconds
 NODE_WAIT = 300.0  # seconds for which a run without retries, and an only manager that may be cut off, wait for a node
@@ -69,8 +69,8 @@ class StopException(Exemption, Enum):
         prevents="more tasks than the service asks for",
     )
     FREEZE = Exemption(
-        when=f"a replicated volume's primary reaches no manager's or replica's host for {FREEZE_AFTER:.0f} seconds, "
-        "unless the only manager has shut down cleanly",
+        when=f"a replicated volume's primary reaches neither its replica's host nor a majority of the managers "
+        f"for {FREEZE_AFTER:.0f} seconds, unless the only manager has shut down cleanly",
         action="its writers are paused, and resume with their memory intact",
         replacement=Replacement.NONE,
         prevents="acknowledged writes that a failover would lose",

@@ -13,7 +13,14 @@ from common.errors import Conflict
 from common.model import Node
 from common.model.node import CUT_OFF_MESSAGE
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
-from tests.simulation.fencing_faults import FaultInjector, about, manager_links, seconds_until_failover, simulate
+from tests.simulation.fencing_faults import (
+    OUTDATED,
+    FaultInjector,
+    about,
+    manager_links,
+    seconds_until_failover,
+    simulate,
+)
 from tests.simulation.fencing_world import NODES, SHORT_TIMEOUTS, VOLUMES, FencingWorld, Manager
 
 
@@ -67,8 +74,13 @@ def test_choice_never_causes_two_writers(seed: int, tmp_path: Path, monkeypatch:
     while world.failovers < 2:
         assert world.now < 5000, "the choices cause no failover"
         simulate(world, 5)
+        named = world.rng.choice(VOLUMES)
+        node_id = world.rng.choice(NODES)
         with suppress(Conflict):
-            world.choose(world.rng.choice(VOLUMES), world.rng.choice(NODES))
+            for name, placement in world.states[-1].placements.items():
+                is_outdated = OUTDATED in placement.states[placement.primary].replica_lags.values()
+                if name == named or is_outdated:  # such a volume follows no other
+                    world.choose(name, node_id)
 
 
 @pytest.mark.parametrize("volume", VOLUMES)

@@ -14,7 +14,7 @@ from common.protocol.wire import Assignments
 from tests.simulation.disturbances.application import STORE
 from tests.simulation.disturbances.containers import Container, Runtime
 from tests.simulation.disturbances.processes import Process, ProcessLoop
-from tests.simulation.disturbances.volume import NodeVolume
+from tests.simulation.disturbances.volume import NodeVolumes
 from worker.agent.tasks.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.tasks.outbox import TaskStatusOutbox
 from worker.agent.tasks.reconciler import TaskReconciler
@@ -32,7 +32,7 @@ class Agent:
         process: Process,
         runtime: Runtime,
         lease: VolumeLease,
-        volume: NodeVolume,
+        volumes: NodeVolumes,
         ensure_images: Callable[[Task], Awaitable[None]],
     ) -> None:
         self.outbox = TaskStatusOutbox()
@@ -40,7 +40,7 @@ class Agent:
         self._process = process
         self._runtime = runtime
         self._lease = lease
-        self._volume = volume
+        self._volumes = volumes
         self._ensure_images = ensure_images
         self._assignments = Assignments()
         self._observed = {container.id: container.observe() for container in runtime.list()}
@@ -72,7 +72,7 @@ class Agent:
         self._dispatch(self._reconciler.assign(replace(self._assignments, tasks=tasks), self._loop.wall_time()))
 
     def _hold_for_volume(self, task: Task) -> Task:
-        if task.service_id == STORE and task.desired_state is TaskState.RUNNING and not self._volume.admits_tasks:
+        if task.service_id == STORE and task.desired_state is TaskState.RUNNING and not self._volumes.admits_tasks:
             return replace(task, desired_state=TaskState.READY)
         return task
 
@@ -124,4 +124,4 @@ class Agent:
         await self._lease.wait_for_resumption(cast(Any, container))
         container.stop("its node")
         if container.service_id == STORE:
-            self._volume.on_writer_exit()
+            self._volumes.on_writer_exit()

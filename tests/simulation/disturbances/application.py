@@ -20,6 +20,7 @@ MIGRATION = "migration"
 LONG_JOBS = (JOB, REPORT)
 SERVICES = (SITE, STORE, *LONG_JOBS, MIGRATION)
 VOLUME = "data"
+VOLUMES = (VOLUME, "log")  # the store writes each number to the first one, or to both
 NEVER_DUE = Schedule(cron="0 0 1 7 *")  # the tester starts the runs
 
 
@@ -31,7 +32,8 @@ def image_name(repository: str, version: int) -> str:
 class Application:
     """Builds the specs of `shoal up` if `is_project` is set, and otherwise those of Swarm's commands."""
 
-    def __init__(self, site_replicas: int, site_start_time: float, *, is_project: bool) -> None:
+    def __init__(self, site_replicas: int, site_start_time: float, *, is_project: bool, volume_count: int) -> None:
+        self.volume_names = VOLUMES[:volume_count]
         self.site_replicas = site_replicas
         self.version = 1
         self._site_start_time = site_start_time
@@ -51,8 +53,10 @@ class Application:
 
     def store(self) -> ServiceSpec:
         options = VolumeOptions(labels={"shoal.copies": "1"})
-        mount = Mount(type="volume", source=VOLUME, target="/data", volume_options=options)
-        container = ContainerSpec(image=image_name(STORE, 1), mounts=[mount])
+        mounts = [
+            Mount(type="volume", source=name, target=f"/{name}", volume_options=options) for name in self.volume_names
+        ]
+        container = ContainerSpec(image=image_name(STORE, 1), mounts=mounts)
         return self._build_spec(STORE, container, ServiceMode(replicated=Replicated(replicas=1)), "any")
 
     def job(self, name: str) -> ServiceSpec:

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-from common.model import Node, Service, Task, TaskState
+from common.model import Node, Service, Task, TaskState, VolumePlacement, VolumeState
 from manager.state.tasks.slots import should_task_run
 from tests.harness.store_invariants import find_invariant_violations
 from tests.simulation.disturbances.application import JOB, LONG_JOBS, MIGRATION, SITE, STORE
+from tests.simulation.disturbances.volume import SYNC_INTERVAL
 from tests.simulation.disturbances.world import World
-from worker.storage.replication.schedule import SYNC_INTERVAL
 
 POLL_INTERVAL = 1.0  # seconds
 TIMEOUT = 180.0  # seconds for a deploy, a drain or a recovery
@@ -70,12 +70,18 @@ class Convergence:
 
         if world.daemons[placement.primary].lease.lease_clock.last_acked_heartbeat <= since:
             return "the managers do not renew the primary's lease"
-        heads = (world.daemons[host].volume.data.head for host in placement.replicas if host in placement.states)
-        if placement.move_target or not any(
-            head >= 0 and self._oracle.write_times[head] > since - SYNC_INTERVAL for head in heads
-        ):
-            return "the store has no current replica"
+        for each in world.view().all(VolumePlacement):
+            if each.move_target or not self._has_settled_replica(each, since):
+                return f"volume {each.spec.name} has no current replica, or has several: {each.replicas}"
         return self.explain_count(STORE, 1)
+
+    def _has_settled_replica(self, placement: VolumePlacement, since: float) -> bool:
+        if len(placement.replicas) != 1 or placement.replicas[0] not in placement.states:
+            return False
+        if placement.states.get(placement.primary, VolumeState()).replica_lags:
+            return False
+        head = self._world.daemons[placement.replicas[0]].volumes.by_name[placement.spec.name].data.head
+        return head >= 0 and self._oracle.write_times[head] > since - SYNC_INTERVAL
 
     def explain_incomplete_site(self) -> str:
         world = self._world

@@ -6,7 +6,7 @@ They are wired as in worker/daemon.py and worker/agent/session/client.py.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from functools import partial
 from pathlib import Path
@@ -23,14 +23,14 @@ from common.model.shared import Platform
 from common.protocol import wire
 from common.settings import DaemonSettings
 from tests.simulation.disturbances.agent import Agent
-from tests.simulation.disturbances.application import STORE, VOLUME
+from tests.simulation.disturbances.application import STORE
 from tests.simulation.disturbances.containers import Container, Runtime
 from tests.simulation.disturbances.disk import Disk
 from tests.simulation.disturbances.images import AcceptedImageClient, NodeImages
 from tests.simulation.disturbances.manager import MANAGER_PORT, Manager
 from tests.simulation.disturbances.network import host_of
 from tests.simulation.disturbances.processes import Process
-from tests.simulation.disturbances.volume import NodeVolume, Snapshot
+from tests.simulation.disturbances.volume import NodeVolumes, Snapshot
 from worker.agent.connection import CurrentConnection, ManagerConnection, _receive_welcome
 from worker.agent.images.accepted_images import AcceptedImageReporter
 from worker.agent.images.images import ensure_task_images
@@ -73,7 +73,7 @@ class _StoredAssignments(AssignmentSet):
 class Daemon:
     """Lives from a boot until its host is off. `reconnects_at` postpones its next session, which orders the nodes' returns."""
 
-    def __init__(self, world: World, process: Process, runtime: Runtime, stored_volume: Snapshot) -> None:
+    def __init__(self, world: World, process: Process, runtime: Runtime, stored: Mapping[str, Snapshot]) -> None:
         self.host = process.host
         self.process = process
         self.current = CurrentConnection()
@@ -97,16 +97,10 @@ class Daemon:
         self._start_pulls(runtime)
 
         loop = world.loop
-        self.volume = NodeVolume(
-            runtime,
-            self.lease,
-            self.promises,
-            loop.wall_time,
-            self._reach_volume,
-            self._volume_changed.set,
-            stored_volume,
+        self.volumes = NodeVolumes(
+            loop, runtime, self.lease, self.promises, self._reach_volumes, self._volume_changed.set, stored
         )
-        self._agent = Agent(loop, process, runtime, self.lease, self.volume, self._ensure_images)
+        self._agent = Agent(loop, process, runtime, self.lease, self.volumes, self._ensure_images)
         task_volumes = SimpleNamespace(set_desired=self._apply_placements)
         self._processor = AssignmentProcessor(
             self._assignments,
@@ -117,7 +111,8 @@ class Daemon:
             self.lease,
         )
         self._engine = process.spawn(self._agent.watch_containers())
-        process.spawn(self.volume.run())
+        process.spawn(self.volumes.run())
+        process.spawn(self.volumes.poll_lags())
         process.spawn(self._processor.run())
         process.spawn(self._keep_connected())
 
@@ -134,7 +129,7 @@ class Daemon:
                 self.current.is_responsive,
                 clock,
                 is_only_manager=lambda: [*self._world.managers] == [self.host],
-                on_change=lambda: self.volume.report(),
+                on_change=lambda: self.volumes.report(),
             )
         self._peers: Any = SimpleNamespace(keep_open=nullcontext, request=self._request_peer)
         self._releaser = PromiseReleaser(self.promises, self._peers)
@@ -168,7 +163,7 @@ class Daemon:
         self._accepted_images.add_task(task)
 
     def _apply_placements(self, assignments: wire.Assignments) -> wire.Assignments:
-        self.volume.set_placement(next(iter(assignments.homes.values()), None))
+        self.volumes.set_placements(assignments.homes.values())
         return assignments
 
     # -- the shutdown of the host
@@ -183,7 +178,7 @@ class Daemon:
         shutdown = HostShutdown(
             containers,
             quiescer,
-            cast(Any, self.volume),
+            cast(Any, self.volumes),
             self._shutdown_reporter,
             partial(asyncio.sleep, 0),
             health,
@@ -195,10 +190,10 @@ class Daemon:
 
     # -- other daemons
 
-    async def _reach_volume(self, node_id: str) -> NodeVolume:
+    async def _reach_volumes(self, node_id: str) -> NodeVolumes:
         other = await self._reach_daemon(node_id, SYNC_TIMEOUT)
         await other.process.disk_responds.wait()
-        return other.volume
+        return other.volumes
 
     async def _reach_daemon(self, host: str, timeout: float) -> Daemon:
         other = self._world.daemons[host]
@@ -222,7 +217,7 @@ class Daemon:
         if len(self._world.hosts) > 1 and self._disk.seconds_stalled() > MAX_DISK_STALL:
             raise Unavailable("the disk hangs")  # as `DiskHangDetector` does, which needs a thread
 
-        volumes = [VOLUME] if self.volume.is_primary else []
+        volumes = [name for name, volume in self.volumes.by_name.items() if volume.is_primary]
         description = replace(self._description, volumes=volumes, disk_pressure=self.has_disk_pressure)
         return self._standby.describe(description)
 
@@ -289,7 +284,7 @@ class Daemon:
     async def _send_volume_states(self, connection: ManagerConnection) -> None:
         while True:
             self._volume_changed.clear()
-            await connection.send_with_description(wire.VolumeStates(states={VOLUME: self.volume.state}))
+            await connection.send_with_description(wire.VolumeStates(states=self.volumes.states))
             await self._volume_changed.wait()
 
 

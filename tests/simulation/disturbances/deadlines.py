@@ -9,10 +9,12 @@ from __future__ import annotations
 import asyncio
 import math
 
+from common.model.volume_placement import MAX_REPLICATION_LAG
 from tests.harness.stop_exceptions import FAILOVER_AFTER, NODE_WAIT, RECOVERY_DEADLINE, STATUS_DEADLINE
 from tests.simulation.disturbances.application import SITE, STORE
 from tests.simulation.disturbances.containers import Container
 from tests.simulation.disturbances.world import World
+from worker.storage.replication.lag import OVERDUE_AFTER
 
 WORKING = "ok"  # the level that `shoal status` prints as "working"
 CHECK_INTERVAL = 1.0  # seconds
@@ -117,7 +119,7 @@ class DeadlineMonitor:
             self._term_with_primary = world.consensus.term
             return
 
-        holders = sorted(host for host in self._suitable if world.daemons[host].volume.data.epoch)
+        holders = sorted(host for host in self._suitable if world.daemons[host].volumes.first.data.epoch)
         waited = world.loop.now - max(self._failed_at, self._changed_at)
         if holders and waited >= self._find_failover_timeout(holders[0]) + RECOVERY_DEADLINE:
             detail = f"{self._dead_primary} has been off for {waited:.0f} seconds, although {holders[0]} has a replica"
@@ -139,13 +141,24 @@ class DeadlineMonitor:
     def _find_failover_timeout(self, replica_host: str) -> float:
         """Return the seconds for which the manual lets the managers wait for the dead primary."""
         world = self._world
+        lag = self._measure_lag(replica_host)
+        if lag > MAX_REPLICATION_LAG.total_seconds():
+            return math.inf  # until a user chooses the replica
+        if lag > OVERDUE_AFTER:
+            return OUTAGE_FAILOVER_AFTER
         if len(world.managers) == 1 and len(world.hosts) - len(self._side) > 1:
             return NODE_WAIT  # an only manager that reaches none of its workers may be the one cut off
 
-        has_restarted = not world.daemons[replica_host].volume.was_contacted
+        has_restarted = not world.daemons[replica_host].volumes.first.was_contacted
         if has_restarted and world.consensus.term != self._term_with_primary:
             return OUTAGE_FAILOVER_AFTER  # to a new leader, this looks like a power failure of all servers
         return FAILOVER_AFTER
+
+    def _measure_lag(self, replica_host: str) -> float:
+        """Return the seconds from the replica's snapshot until the last write."""
+        loop = self._world.loop
+        age = loop.wall_time() - self._world.daemons[replica_host].volumes.first.data.taken_at
+        return age.total_seconds() - (loop.now - self._oracle.write_times[-1])
 
     async def _check_status(self) -> None:
         world = self._world

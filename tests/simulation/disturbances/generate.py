@@ -6,7 +6,7 @@ from random import Random
 from tests.simulation.disturbances.steps import EXACT
 
 MAX_STALL = 12  # seconds
-SHAPES = ((1, 1), (2, 1), (3, 1), (3, 3))  # servers and managers
+SHAPES = ((1, 1), (2, 1), (3, 1), (3, 3), (4, 3))  # servers and managers
 START_TIMES = (0, 25)  # seconds until a task of the site is healthy
 EXACT_TIMING_RATIO = 0.1  # of the sequences; the others poll once per second, which is twice as fast
 EXACT_CUT_RATIO = 0.5  # of the other sequences' cuts, whose outcome depends on fractions of a second
@@ -17,6 +17,9 @@ WEIGHTS = {
     "stop-managers": 3,
     "lose-address": 4,
     "cut": 4,
+    "cut-link": 2,
+    "cut-replica-and-kill": 1,
+    "split": 6,
     "kill": 4,
     "reboot": 3,
     "reboot-offline": 1,
@@ -25,12 +28,30 @@ WEIGHTS = {
     "fail-registry": 1,
     "deploy": 1,
 }
-NEEDS_TWO_SERVERS = ("lose-address", "cut", "reboot-offline", "reboot-and-kill")
+MIN_SERVERS = {
+    "lose-address": 2,
+    "cut": 2,
+    "reboot-offline": 2,
+    "reboot-and-kill": 2,
+    "cut-link": 3,
+    "cut-replica-and-kill": 3,
+    "split": 4,
+}
 SHORT_OUTAGES = (0.5, 1, 1.5, 2.5, 4, 6, 8, 12, 20)  # seconds
 LONG_OUTAGES = (40, 50, 58, 70, 70, 130)  # seconds; around the lease and the failover timeout
 LONG_OUTAGE_RATIO = 0.2
 LONG_CUTS = (25, 35, 40, 50, 58, 60)  # seconds
 LONG_CUT_RATIO = 0.4
+PARTIAL_CUTS = (
+    2.5,
+    8,
+    20,
+    40,
+    70,
+    70,
+    100,
+    250,
+)  # seconds; 70 outlasts the replacement of a replica, and 250 the bound on its lag
 LONG_DAEMON_STALLS = (16, 20, 35)  # seconds; the node goes down, but its lease lasts
 LONG_DAEMON_STALL_RATIO = 0.25
 LONG_DISK_STALLS = (20, 35, 55, 55, 80, 130)  # seconds, of a manager's disk
@@ -52,13 +73,14 @@ def generate_steps(seed: int, length: int) -> list[str]:
         "sites": random.randint(1, server_count),
         "start": random.choice(START_TIMES),
         "store": random.choice(hosts),
+        "volumes": random.randint(1, 2),
         "job": random.choice(hosts),
         "poll": 0 if random.random() < EXACT_TIMING_RATIO else 1,
         "seed": seed,
     }
     cluster = " ".join(["cluster", *(f"{name}={value}" for name, value in options.items())])
 
-    names = [name for name in WEIGHTS if name not in NEEDS_TWO_SERVERS or server_count > 1]
+    names = [name for name in WEIGHTS if server_count >= MIN_SERVERS.get(name, 1)]
     steps = []
     for name in random.choices(names, [WEIGHTS[name] for name in names], k=length - 1):
         words = [name, *_choose_arguments(random, name, hosts, hosts[:manager_count])]
@@ -90,6 +112,12 @@ def _choose_arguments(random: Random, name: str, hosts: Sequence[str], managers:
             if name == "cut":
                 outage = random.choice(LONG_CUTS if random.random() < LONG_CUT_RATIO else SHORT_OUTAGES)
             return [host, outage, ",".join(other for other in order if other != host), gap]
+        case "cut-link":
+            return [*order[:2], random.choice(PARTIAL_CUTS)]
+        case "cut-replica-and-kill":
+            return [random.choice(PARTIAL_CUTS), random.choice(DEATHS)]
+        case "split":
+            return [f"{random.choice(managers)},{hosts[-1]}", random.choice(PARTIAL_CUTS)]
         case "kill":
             workers = [each for each in order if each not in managers]
             victims = random.choice(([host], [host], order[:2], workers or order[:1], order))

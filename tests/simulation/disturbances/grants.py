@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from common.model import VolumePlacement
 from tests.harness.stop_exceptions import (
@@ -71,6 +71,33 @@ class Grants:
         if placement.primary in dead and _outlasts(seconds, FAILOVER_AFTER):
             self._grant(StopException.FAILOVER, [placement.primary])
 
+    def grant_for_split(self, minority: Collection[str], seconds: float) -> None:
+        """Grant the exceptions for cutting these hosts off from the others, which have a quorum."""
+        self._grant_for_lost_hosts(minority, seconds, is_replica_lost=not {*minority} >= {*self._placement.replicas})
+
+    def grant_for_link(self, one: str, other: str, seconds: float) -> None:
+        """Only a link to the only manager matters, because a node can use any manager, and its primary needs no replica."""
+        for manager, host in ((one, other), (other, one)):
+            if self._is_only_manager(manager):
+                self._grant_for_lost_hosts([host], seconds, is_replica_lost=manager in self._placement.replicas)
+
+    def _grant_for_lost_hosts(self, hosts: Collection[str], seconds: float, *, is_replica_lost: bool) -> None:
+        """The managers lose `hosts`. `is_replica_lost` tells whether a primary among them loses its replica too."""
+        if SILENCE_BEFORE_CUT + seconds >= DEAD_HOST_GRACE_PERIOD:
+            self._permit_replacement(StopException.DEAD_HOST, hosts)
+        primary = self._placement.primary
+        if primary not in hosts:
+            return
+
+        if is_replica_lost and SILENCE_BEFORE_CUT + seconds >= FREEZE_AFTER:
+            self._grant(StopException.FREEZE, [primary])
+        if {*hosts} >= {*self._placement.states}:
+            return  # every node with its data renews its lease
+        if _outlasts(seconds, FENCE_AFTER):
+            self._grant(StopException.FENCING, [primary])
+        if _outlasts(seconds, FAILOVER_AFTER):
+            self._grant(StopException.FAILOVER, [primary])
+
     def grant_for_offline_boot(self, host: str, durations: Mapping[str, float]) -> None:
         """An only manager starts to count when it boots, and the nodes may have just dialed in vain."""
         if self._is_only_manager(host):
@@ -123,7 +150,10 @@ class Grants:
         surviving_managers = world.managers.keys() - durations.keys()
         if 2 * len(surviving_managers) > len(world.managers):
             return
-        if {*world.managers, *placement.replicas} - {primary} <= durations.keys():
+        could_be_outvoted = 2 * len(surviving_managers) < len(
+            world.managers
+        )  # the primary cannot tell this from a split
+        if could_be_outvoted and not durations.keys().isdisjoint(placement.replicas):
             self._grant(StopException.FREEZE, [primary])
         has_lost_replica = not durations.keys().isdisjoint({*placement.replicas, *placement.states})
         if has_lost_replica and _outlasts(max(durations.values()), FENCE_AFTER):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextvars import Context
 
 from common.model import Node, Task, VolumePlacement
@@ -29,6 +29,7 @@ INVARIANTS = (
     "no-run-starts-twice",
     "nothing-fails-over",
     "no-write-is-lost",
+    "volumes-share-a-moment",
     "stopped-task-is-replaced",
     "service-is-back-in-time",
     "store-fails-over-in-time",
@@ -61,7 +62,9 @@ class Oracle:
         self.last_writer = ""  # the host of the last of them
         self.shutting_down: set[str] = set()  # the hosts whose tasks would stop anyway
         self.cleanly_stopped: set[str] = set()  # the hosts whose failover may lose nothing in this step
-        self.unsynced_since = math.inf  # when the replica's host went off, if no sync has followed in this step
+        self.unsynced_since = (
+            math.inf
+        )  # since when no sync has succeeded, if a failover in this step may lose those writes
         self._loop = loop
         self._application = application
         self._runtimes = runtimes
@@ -229,8 +232,11 @@ class Oracle:
 
     # -- the store's clients
 
-    def acknowledge_write(self, host: str, head: int) -> int:
-        """Record a write on top of the one at index `head`, and return its index."""
+    def acknowledge_write(self, host: str, heads: Collection[int]) -> int:
+        """Record a write on top of the newest one in the store's volumes, whose indexes are `heads`. Return its index."""
+        head = min(heads)
+        detail = f"the store's volumes on {host} end at the writes {sorted(heads)}"
+        self.require(head == max(heads), "volumes-share-a-moment", detail)
         start, end = self._expendable
         lost = [at for at in self.write_times[head + 1 :] if not start <= at <= end]
         self.require(not lost, "no-write-is-lost", f"the store on {host} lacks {len(lost)} acknowledged writes")

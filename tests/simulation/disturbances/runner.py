@@ -13,7 +13,7 @@ from tests.simulation.disturbances.processes import UPTIME_AT_START, ProcessLoop
 from tests.simulation.disturbances.steps import Steps
 from tests.simulation.disturbances.world import World
 
-CLUSTER_DEFAULTS = "servers=3 managers=1 style=up sites=2 start=0 store=node1 job=node1 poll=0 seed=0"
+CLUSTER_DEFAULTS = "servers=3 managers=1 style=up sites=2 start=0 store=node1 volumes=1 job=node1 poll=0 seed=0"
 
 
 def run_steps(steps: Sequence[str], log: Callable[[str], None] = lambda text: None) -> None:
@@ -21,7 +21,12 @@ def run_steps(steps: Sequence[str], log: Callable[[str], None] = lambda text: No
     _, *settings = steps[0].split()
     options = dict(setting.split("=") for setting in (*CLUSTER_DEFAULTS.split(), *settings))
     hosts = [f"node{number}" for number in range(1, int(options["servers"]) + 1)]
-    application = Application(int(options["sites"]), float(options["start"]), is_project=options["style"] == "up")
+    application = Application(
+        int(options["sites"]),
+        float(options["start"]),
+        is_project=options["style"] == "up",
+        volume_count=int(options["volumes"]),
+    )
     generator = random.Random(int(options["seed"]))
     loop = ProcessLoop(float(options["poll"]))
 

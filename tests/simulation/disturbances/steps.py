@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 
 from common.disk_settings import parse_disk_amount
 from common.model import Task
+from common.model.volume_placement import MAX_REPLICATION_LAG
 from common.settings import DaemonSettings
 from tests.harness.stop_exceptions import StopException
 from tests.simulation.disturbances.application import LONG_JOBS, MIGRATION, STORE
 from tests.simulation.disturbances.convergence import Convergence
-from tests.simulation.disturbances.deadlines import DeadlineMonitor
+from tests.simulation.disturbances.deadlines import OUTAGE_FAILOVER_AFTER, DeadlineMonitor
 from tests.simulation.disturbances.grants import Grants
 from tests.simulation.disturbances.oracle import APPLIED
 from tests.simulation.disturbances.processes import Process
@@ -26,6 +27,7 @@ EXACT = "exact"  # as its last word, runs a step with `poll=0`
 EXACT_TIMING_DELAY = 1.0  # seconds until all stretched timers have fired
 DEPLOYING_STEPS = ("deploy", "low-disk", "fail-registry")  # these replace the site's tasks on purpose
 PROMISE_RELEASE_TIME = 1.0  # seconds after its reconnection in which a primary gives up a promise
+LAG_REPORT_TIME = 30.0  # seconds after a cut until the managers know that the syncs fail
 REGISTRY_STATUSES = {"denies": 401, "forgets": 404}
 LOW_DISK = os.statvfs_result((4096, 4096, 10_000_000, 475_000, 475_000, 2_500_000, 2_000_000, 2_000_000, 0, 255))
 
@@ -132,6 +134,50 @@ class Steps:
             world.network.restore(host, other)
             world.consensus.refresh()
 
+    async def do_split(self, hosts: str, seconds: str) -> None:
+        """Cut the hosts off from the others, which keep a quorum. The links on each side keep working."""
+        minority = hosts.split(",")
+        self._grants.grant_for_split(minority, float(seconds))
+        with self._without_links(
+            [(one, other) for one in minority for other in self._world.hosts if other not in minority]
+        ):
+            await asyncio.sleep(float(seconds))
+
+    async def do_cut_link(self, one: str, other: str, seconds: str) -> None:
+        """Cut only the link between two hosts."""
+        self._grants.grant_for_link(one, other, float(seconds))
+        with self._without_links([(one, other)]):
+            await asyncio.sleep(float(seconds))
+
+    async def do_cut_replica_and_kill(self, seconds: str, dead: str) -> None:
+        """Cut the link from the primary to its replica. After `seconds`, cut the primary's power for `dead` seconds."""
+        world = self._world
+        placement = world.placement
+        assert placement is not None
+        [replica] = placement.replicas
+        if [*world.managers] in ([placement.primary], [replica]):  # the cut alone then silences a node
+            await self.do_cut_link(placement.primary, replica, seconds)
+            return
+
+        cut_at = world.loop.now
+        await self.do_cut_link(placement.primary, replica, seconds)
+        is_unreported = float(seconds) < LAG_REPORT_TIME
+        is_within_bound = float(seconds) < MAX_REPLICATION_LAG.total_seconds() + LAG_REPORT_TIME
+        if is_unreported or (is_within_bound and float(dead) > OUTAGE_FAILOVER_AFTER):
+            self._oracle.unsynced_since = cut_at
+        await self.do_kill(placement.primary, dead, "0")
+
+    @contextmanager
+    def _without_links(self, links: Sequence[tuple[str, str]]) -> Iterator[None]:
+        world = self._world
+        for link in links:
+            world.network.cut(*link)
+        world.consensus.refresh()
+        yield
+        for link in links:
+            world.network.restore(*link)
+        world.consensus.refresh()
+
     async def do_kill(self, hosts: str, seconds: str, gap: str) -> None:
         """Cut the power of the hosts together. They then boot in the given order, `gap` seconds apart."""
         world = self._world
@@ -172,7 +218,7 @@ class Steps:
             has_reconnected = world.daemons[victim].lease.lease_clock.last_acked_heartbeat > booted_at
             await asyncio.sleep(booted_at + float(pause) - world.loop.now)
 
-        volume = world.daemons[host].volume
+        volume = world.daemons[host].volumes.first
         if volume.is_replica and not volume.was_contacted:
             self._oracle.unsynced_since = started_at
         if volume.is_replica and not has_reconnected and [*world.managers] == [host]:

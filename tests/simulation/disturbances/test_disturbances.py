@@ -8,6 +8,7 @@ from typing import NamedTuple
 import pytest
 
 from common.model import Node, NodeStatus
+from common.model.volume_placement import ReplicaLag
 from common.protocol.registry_api import AcceptedDigest
 from manager.dispatcher import failure_detection, liveness
 from manager.loops.services import restart
@@ -19,8 +20,9 @@ from tests.simulation.disturbances.application import JOB
 from tests.simulation.disturbances.generate import SHAPES, generate_steps
 from tests.simulation.disturbances.oracle import INVARIANTS
 from tests.simulation.disturbances.runner import run_steps
+from tests.simulation.disturbances.volume import NodeVolumes, Snapshot
 from tests.simulation.sequences.target import Violation
-from worker.storage.fencing import lease
+from worker.storage.fencing import isolation, lease
 from worker.storage.fencing.isolation import IsolationMonitor
 from worker.storage.fencing.peer_lease_client import VolumePeerLeaseClient
 from worker.storage.fencing.promise_releases import PromiseReleaser
@@ -67,7 +69,16 @@ BUGS = {
         "cluster store=node2; lose-address node2 70 node1,node3 0",
         IsolationMonitor,
         "_suspend_writers",
-        lambda self: None,
+        lambda self, writers: None,
+    ),
+    "volumes-share-a-moment": InjectedBug(
+        "cluster servers=2 store=node2 volumes=2 poll=1; kill node2 90 0",
+        NodeVolumes,
+        "_take_snapshots",
+        lambda self, volumes: {
+            each.name: Snapshot(each.data.epoch, each.data.head - position, self._loop.wall_time())
+            for position, each in enumerate(volumes)
+        },
     ),
     "stopped-task-is-replaced": InjectedBug(
         "cluster servers=2 job=node2 poll=1; fail-registry forgets node2 share",
@@ -123,6 +134,9 @@ SEQUENCES = {
     "original starts after its successor": "cluster start=25 sites=3; reboot node3 3 5; kill node1,node3 30 7",
     "both servers reboot in turn": "cluster servers=2 store=node2 poll=1; reboot node1,node2 70 2",
     "only manager's disk stalls": "cluster servers=2 store=node2 poll=1; stall-disk node1 80",
+    "primary on the minority side": "cluster servers=4 managers=3 store=node4 volumes=2 poll=1; split node3,node4 70",
+    "primary dies while its syncs fail": "cluster store=node2 poll=1; cut-replica-and-kill 35 90",
+    "unreachable replica is replaced": "cluster store=node2 volumes=2 poll=1; cut-replica-and-kill 100 400",
     **{f"steps of the bug for {invariant}": bug.steps for invariant, bug in BUGS.items()},
 }
 
@@ -157,6 +171,21 @@ def test_early_host_response_sequence_fails_without_its_rule(monkeypatch: pytest
     monkeypatch.setattr(failure_detection, "_may_be_stalled", ignore_other_hosts)
     with pytest.raises(Violation, match="no-job-dies"):
         run_steps(SEQUENCES["host-responds-before-its-heartbeats"].split("; "))
+
+
+@pytest.mark.parametrize(
+    ("name", "owner", "attribute", "value"),
+    [
+        ("primary on the minority side", isolation, "is_volume_at_risk", lambda *args: not any(args[-1].values())),
+        ("primary dies while its syncs fail", failover_decision, "find_lag_report", lambda *args: ReplicaLag()),
+    ],
+)
+def test_partial_partition_loses_writes_without_its_rule(
+    name: str, owner: object, attribute: str, value: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(owner, attribute, value)
+    with pytest.raises(Violation, match="no-write-is-lost"):
+        run_steps(SEQUENCES[name].split("; "))
 
 
 def test_replay_repeats_every_event() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from random import Random
 
@@ -16,7 +16,7 @@ from manager.store.retry import commit_with_retry
 from manager.store.view import LiveStoreView
 from manager.validation import admission
 from tests.simulation.disturbances import network
-from tests.simulation.disturbances.application import REPORT, STORE, Application
+from tests.simulation.disturbances.application import REPORT, STORE, VOLUME, Application
 from tests.simulation.disturbances.consensus import Consensus
 from tests.simulation.disturbances.containers import Container, Runtime
 from tests.simulation.disturbances.daemon import Daemon
@@ -63,7 +63,8 @@ class World:
 
     @property
     def placement(self) -> VolumePlacement | None:
-        return next(iter(self.view().all(VolumePlacement)), None)
+        """Return the placement of the store's first volume."""
+        return next(iter(self.view().find(VolumePlacement, "name", VOLUME)), None)
 
     def running(self, service_id: str) -> list[Container]:
         return [container for runtime in self.runtimes.values() for container in runtime.running(service_id)]
@@ -83,7 +84,7 @@ class World:
         nodes = [_new_node(host, is_manager=host in manager_hosts) for host in self.hosts]
         await self.commit(lambda view: map(PutObject, (Cluster(id="cluster"), ingress, *nodes)))
         for host, runtime in self.runtimes.items():
-            self._start_daemon(host, Snapshot())
+            self._start_daemon(host, dict.fromkeys(self.application.volume_names, Snapshot()))
             self.outside.spawn(runtime.run_watchdog())
 
     async def shut_down(self, host: str) -> None:
@@ -109,11 +110,11 @@ class World:
         self.network.powered_off.remove(host)
         if host in self.managers:
             self.start_manager(host)
-        self._start_daemon(host, self.daemons[host].volume.data)
+        self._start_daemon(host, {name: volume.data for name, volume in self.daemons[host].volumes.by_name.items()})
 
-    def _start_daemon(self, host: str, stored_volume: Snapshot) -> None:
+    def _start_daemon(self, host: str, stored: Mapping[str, Snapshot]) -> None:
         process = Process(self.loop, host, self.disks[host].responds)
-        self.daemons[host] = Daemon(self, process, self.runtimes[host], stored_volume)
+        self.daemons[host] = Daemon(self, process, self.runtimes[host], stored)
 
     def start_manager(self, host: str) -> None:
         process = Process(self.loop, host, self.disks[host].responds)
@@ -127,8 +128,10 @@ class World:
             for container in self.running(STORE):
                 host = container.runtime.host
                 if not container.suspended and self.disks[host].responds.is_set():
-                    volume = self.daemons[host].volume
-                    volume.data = volume.data._replace(head=self.oracle.acknowledge_write(host, volume.data.head))
+                    volumes = self.daemons[host].volumes.by_name.values()
+                    head = self.oracle.acknowledge_write(host, {volume.data.head for volume in volumes})
+                    for volume in volumes:
+                        volume.data = volume.data._replace(head=head)
 
     # -- the user
 
