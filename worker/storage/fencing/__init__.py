@@ -13,7 +13,7 @@ must have stopped its writers by then, even if it is partitioned or its daemon h
   promoted for one more failover timeout. A node that can reach a manager refuses, so an isolated primary is still fenced.
 * The only manager's node also offers promises unasked, before it reboots and while its daemon is blocked (promise_offers.py).
 * A promise ends early once the primary confirms that it no longer relies on it (promise_releases.py, held_promises.py).
-* A primary that reaches no other node suspends its writers long before the lease expires (isolation.py). They outlive
+* A primary that is cut off from a replica and a majority of the managers suspends its writers early (isolation.py). They outlive
   the lease while they are frozen, and resume only if it is renewed at the same epochs (suspension.py).
 * With three managers, a sole writer of shared storage runs under the same lease, which only the managers renew (task_leases.py).
 

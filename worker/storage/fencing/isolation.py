@@ -89,14 +89,12 @@ class IsolationMonitor:
             return []
 
         managers = {*self._manager_addresses()}
-        at_risk = [
-            placement
-            for placement in self._lease.leased_volumes.values()
+        at_risk = {
+            name
+            for name, placement in self._lease.leased_volumes.items()
             if is_volume_at_risk(placement, self._lease.held_promises, managers, responses)
-        ]
-        names = {placement.spec.name for placement in at_risk}
-        writers = self._lease.running_writers()
-        return [task for task in writers if any(mount.rw and mount.name in names for mount in task.record.mounts)]
+        }
+        return self._lease.running_writers(at_risk)
 
     def _peer_addresses(self) -> set[str]:
         addresses = {address for address in self._manager_addresses() if not address.startswith("unix://")}

@@ -13,7 +13,7 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -191,13 +191,10 @@ class VolumeLease:
             return 0.0
         return self._clock() - self.lease_clock.lease_start(self.leased_volumes.values())
 
-    def running_writers(self) -> list[Container]:
-        """Return the running tasks that need the lease."""
-        return [task for task in self._containers.list() if task.running and self._leased_placements(task)]
-
-    def can_fail_over(self, container: Container) -> bool:
-        """Return False while offered promises rule out a failover of all the volumes that the container writes to."""
-        return any(map(self.held_promises.list_nodes_without_offer, self._leased_placements(container)))
+    def running_writers(self, names: Collection[str]) -> list[Container]:
+        """Return the running tasks that write to any of these leased volumes."""
+        running = (task for task in self._containers.list() if task.running)
+        return [task for task in running if any(each.spec.name in names for each in self._leased_placements(task))]
 
     def time_remaining(self, container: Container) -> float | None:
         """Return the seconds until the container's stop signal is due (negative if overdue), or None if it needs no lease."""
