@@ -29,16 +29,14 @@ from manager.loops.stacks.deployments import DeploymentLoop
 from manager.loops.stacks.node_policy import NodePolicyLoop
 from manager.loops.stacks.stack_gc import StackGarbageCollector
 from manager.loops.tasks.balance import TaskRebalancer
-from manager.loops.tasks.enforcer import ConstraintEnforcer
 from manager.loops.tasks.exclusive import ExclusiveTaskLoop
 from manager.loops.tasks.finishing import FinishingTaskLoop
+from manager.loops.tasks.misplaced import MisplacedTaskLoop
 from manager.loops.tasks.node_waits import NodeWaitLoop
 from manager.loops.tasks.orphans import OrphanedTaskLoop
 from manager.loops.tasks.reaper import TaskReaper
 from manager.loops.tasks.scheduler import Scheduler
-from manager.loops.tasks.sidecar_groups import SidecarGroupLoop
 from manager.loops.tasks.slot_hostnames import SlotHostnameLoop
-from manager.loops.tasks.socket_groups import SocketGroupLoop
 from manager.loops.traefik_middlewares import TraefikMiddlewareLoop
 from manager.loops.updates.job_releases import JobReleaseLoop
 from manager.loops.updates.rollback import KeepValues
@@ -77,7 +75,6 @@ def create_control_loops(
         VolumeLineageLoop(),
         VolumePlacementLoop(LeaderAges(heartbeat_age, contact_age, leader_age, has_reconnected)),
         TraefikMiddlewareLoop(),
-        ConstraintEnforcer(),
         OrderedStopLoop(),
         ReplicatedServiceLoop(ids),
         GlobalServiceLoop(ids),
@@ -91,9 +88,8 @@ def create_control_loops(
         UpdateGapLoop(),
         NetworkAllocationLoop(),
         TaskRebalancer(usage, ids),
-        SocketGroupLoop(usage),
         Scheduler(usage),
-        SidecarGroupLoop(usage),
+        MisplacedTaskLoop(usage),
         OrphanedTaskLoop(heartbeat_age),
         TaskReaper(),
         OneOffGarbageCollector(),

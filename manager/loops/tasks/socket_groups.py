@@ -1,96 +1,58 @@
-"""Moves stateless tasks to the node of their socket group (manager/state/volumes/colocation.py).
+"""Finds the stateless tasks that should move to the node of their socket group (manager/state/volumes/colocation.py).
 
 The scheduler keeps a group together. Running tasks end up elsewhere if the socket is added to a stack that is already spread, or if
-the group's data moves or its node returns. As in a drain, such a task is shut down, and its replacement is scheduled as usual.
+the group's data moves or its node returns. manager/loops/tasks/misplaced.py stops them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
-from common.compose.names import STACK_LABEL
-from common.model import Node, Service, Task, TaskState
-from common.model.stop_reason import StopReason
-from manager.loops.base import Requeue
+from common.model import Service, Task, TaskState
 from manager.scheduling.scheduler.eligibility import (
     Eligibility,
     TaskGroup,
 )
-from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.pins import without_excluded_services
 from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
-from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
-from manager.state.tasks.slots import awaits_dependencies, service_mode_name, should_task_run, shut_down_task
+from manager.scheduling.scheduler.usage import NodeLoadCache
+from manager.state.tasks.slots import awaits_dependencies, service_mode_name, should_task_run
 from manager.state.volumes.colocation import ColocationGroup, Link, find_group, find_socket_watchers
 from manager.state.volumes.group_locations import find_data_nodes, find_socket_group_node
 from manager.state.volumes.volumes import pinned_volume_names
-from manager.store.base import Change, ObjectChange, StoreView
+from manager.store.base import StoreView
 
 
-class SocketGroupLoop:
-    """Keys are stack names. The scheduler shares and maintains the `usage` cache."""
+def find_socket_group(view: StoreView, stack: str) -> ColocationGroup | None:
+    watchers = find_socket_watchers(view, stack)
+    return find_group(view, watchers[0], [Link.SOCKET]) if watchers else None
 
-    name = "socket-groups"
-    serial = True
-    kinds = (Service, Node, Task)
 
-    def __init__(self, usage: NodeLoadCache) -> None:
-        self._usage = usage
-        self._stacks: dict[str, str] = {}  # by service ID, only for members of a group
-
-    def keys(self, change: ObjectChange) -> Iterable[str]:
-        subject = change.object
-        if isinstance(subject, Task):
-            stack = self._stacks.get(subject.service_id)
-            return (stack,) if stack and subject.status.state is TaskState.RUNNING else ()
-        if isinstance(subject, Service):
-            self._stacks.pop(subject.id, None)
-            stack = subject.spec.labels.get(STACK_LABEL)
-            return (stack,) if stack else ()
-        has_returned = _accepts_tasks(change.after) and not _accepts_tasks(change.before)
-        return sorted({*self._stacks.values()}) if has_returned else ()
-
-    def start(self, view: StoreView) -> Iterable[str]:
-        self._stacks = {}
-        return [*view.sizes(Service, "docker_socket")]
-
-    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
-        watchers = find_socket_watchers(view, key)
-        if not watchers:
-            return []
-        group = find_group(view, watchers[0], [Link.SOCKET])
-        self._stacks |= {service.id: key for service in group.services}
-
-        group = without_excluded_services(view, group)
-        node_id = _find_destination(view, group)
-        if not node_id:
-            return []
-        tasks = (self._find_task_to_move(view, service, node_id) for service in group.services)
-        return [shut_down_task(task, StopReason.SOCKET_GROUP_MOVED) for task in tasks if task]
-
-    def _find_task_to_move(self, view: StoreView, service: Service, node_id: str) -> Task | None:
-        """Return a task whose replacement would start on the node. A service's tasks move one at a time."""
+def list_tasks_to_move(view: StoreView, group: ColocationGroup, usage: NodeLoadCache) -> Iterator[Task]:
+    """Yield the tasks whose replacement would start on the group's node now. A service's tasks move one at a time."""
+    group = without_excluded_services(view, group)
+    node_id = _find_destination(view, group)
+    for service in group.services if node_id else ():
         tasks = [task for task in view.find(Task, "service", service.id) if should_task_run(task)]
         if not _is_settled(service, tasks):
-            return None
-        for task in tasks:
-            is_misplaced = task.node_id != node_id and _is_free_to_move(view, service, task)
-            if is_misplaced and self._fits(view, service, task, node_id):
-                return task
-        return None
+            continue
+        misplaced = (task for task in tasks if task.node_id != node_id and _is_free_to_move(view, service, task))
+        if task := next((task for task in misplaced if _fits(view, service, task, node_id, usage)), None):
+            yield task
 
-    def _fits(self, view: StoreView, service: Service, task: Task, node_id: str) -> bool:
-        load = next((load for load in self._usage.node_loads(view) if load.node.id == node_id), None)
-        group = TaskGroup(view, task, service.spec.task_template)
-        return load is not None and Eligibility(group).is_worth_moving_to(load)
+
+def _fits(view: StoreView, service: Service, task: Task, node_id: str, usage: NodeLoadCache) -> bool:
+    load = next((load for load in usage.node_loads(view) if load.node.id == node_id), None)
+    eligibility = Eligibility(TaskGroup(view, task, service.spec.task_template))
+    return load is not None and eligibility.is_worth_moving_to(load)
 
 
 def find_misplaced_tasks(view: StoreView, stack: str) -> list[Task]:
-    """Return the stack's tasks that this loop moves, if they fit on their group's node."""
-    watchers = find_socket_watchers(view, stack)
-    if not watchers:
+    """Return the stack's tasks that move eventually, if they fit on their group's node."""
+    group = find_socket_group(view, stack)
+    if group is None:
         return []
-    group = without_excluded_services(view, find_group(view, watchers[0], [Link.SOCKET]))
+    group = without_excluded_services(view, group)
     node_id = _find_destination(view, group)
     misplaced: list[Task] = []
     for service in group.services if node_id else ():
@@ -119,7 +81,3 @@ def _is_free_to_move(view: StoreView, service: Service, task: Task) -> bool:
     if not task.status.stateless or pinned_volume_names(view, service, task, template):
         return False
     return find_task_affinity(view, service, task.slot, template).is_socket_group_node
-
-
-def _accepts_tasks(node: object) -> bool:
-    return isinstance(node, Node) and is_schedulable(NodeLoad(node))
