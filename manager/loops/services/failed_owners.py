@@ -16,7 +16,7 @@ from manager.state.services.dependencies import has_failed_condition, is_replaci
 from manager.state.services.policy import service_policy
 from manager.state.services.task_condition import TaskCondition, classify_task
 from manager.state.tasks.canary import is_update_paused
-from manager.state.tasks.sidecars import list_owners
+from manager.state.tasks.sidecars import list_owners, list_reachable_services
 from manager.state.tasks.task_counts import keeps_completing, tasks_in_phase
 from manager.store.base import StoreView
 
@@ -46,11 +46,8 @@ def _list_watched_owners(view: StoreView, sharer: Service) -> list[Service]:
     if service_policy(sharer).update.failure_action != "rollback":
         return []
 
-    chain = [sharer]
-    for member in chain:  # grows during the loop
-        seen = {each.id for each in chain}
-        chain += [owner for owner in list_owners(view, member) if owner.id not in seen]
-    return [each for each in chain[1:] if not (each.stopped or is_update_paused(each) or is_replacing_tasks(each))]
+    owners = list_reachable_services(view, [sharer], list_owners)
+    return [each for each in owners if not (each.stopped or is_update_paused(each) or is_replacing_tasks(each))]
 
 
 def _deployed_at(sharer: Service) -> datetime:

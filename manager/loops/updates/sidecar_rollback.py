@@ -10,7 +10,7 @@ from common.model import ContainerSpec, PortConfig, Service, ServiceSpec, Stack
 from common.specs.single_node import NAMESPACE_FIELDS, referenced_service
 from common.web.service_routes import explicit_web_routes
 from manager.state.progress_lookup import progress_in_revision
-from manager.state.tasks.sidecars import find_owner, is_one_off_command
+from manager.state.tasks.sidecars import find_owner, is_one_off_command, list_linked_services
 from manager.state.tasks.specs import is_same_task_template
 from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, port_key
@@ -18,21 +18,15 @@ from manager.store.indices import claimed_ports, port_key
 
 def list_old_and_new_members(view: StoreView, stack: Stack, service: Service, updated: set[str]) -> list[Service]:
     """Return the rest of the service's group, and of its group before the services with the IDs in `updated` were updated."""
-    services = {}
     owners: dict[str, set[str]] = {}
     for each in view.find(Service, "stack", stack.spec.name):
         if each.pending_delete or is_one_off_command(each):
             continue
-        services[each.spec.name] = each
         owners[each.spec.name] = {*list_group_owner_names(each.spec)}
         if each.id in updated and each.previous_spec:
             owners[each.spec.name].update(list_group_owner_names(each.previous_spec))
 
-    names = [service.spec.name]
-    for name in names:  # grows during the loop
-        sharers = {other for other in owners if name in owners[other]}
-        names += sorted((sharers | owners.get(name, set())) - {*names})
-    return [services[name] for name in names[1:] if name in services]
+    return [each for each in list_linked_services(view, service, owners) if each.spec.name in owners]
 
 
 def was_reconfigured_in_place(stack: Stack, service: Service) -> bool:

@@ -16,7 +16,7 @@ from manager.stacks.plans.plan import PlannedMove
 from manager.state.lookup import node_name
 from manager.state.overlay_view import view_after_changes
 from manager.state.services.dependencies import resolve_dependency
-from manager.state.tasks.sidecars import list_other_members, list_sharers
+from manager.state.tasks.sidecars import list_other_members, list_owners, list_reachable_services, list_sharers
 from manager.state.tasks.slots import current_generation, has_job_mode, should_task_run
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.volumes import find_volume_placement, mounted_volume_names, task_mounts_volume
@@ -115,14 +115,12 @@ def _find_moved_members(planned: StoreView, changed: list[Service]) -> Iterator[
 def _find_sharer_tasks(planned: StoreView, restarted: Collection[str]) -> Iterator[_Restart]:
     """Yield the tasks that stop before these services do, directly or through other services."""
     owners = [owner for id in sorted(restarted) if (owner := planned.get(Service, id))]
-    seen = {*restarted}
-    for owner in owners:  # grows during the loop
-        for sharer in list_sharers(planned, owner):
-            if sharer.id not in seen:
-                seen.add(sharer.id)
-                owners.append(sharer)
-                cause = f"it shares a namespace with {owner.spec.name}"
-                yield from (_Restart(task, cause) for task in _live_tasks(planned, sharer))
+    sharers = list_reachable_services(planned, owners, list_sharers)
+    stopping = {service.id for service in (*owners, *sharers)}
+    for sharer in sharers:
+        names = (owner.spec.name for owner in list_owners(planned, sharer) if owner.id in stopping)
+        cause = f"it shares a namespace with {next(names, 'a restarted service')}"
+        yield from (_Restart(task, cause) for task in _live_tasks(planned, sharer))
 
 
 def _find_dependent_tasks(planned: StoreView, changed: list[Service]) -> Iterator[_Restart]:

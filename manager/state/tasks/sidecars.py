@@ -4,19 +4,19 @@ A *sharer* joins the namespaces of its *owners*, and a *root* is a member withou
 
 - manager/validation/sidecars.py admits only groups of one stack, whose owners have at most one replica.
 - manager/scheduling/scheduler/sidecar_affinity.py places a root where the whole group can run, and a sharer next to its owners.
-- manager/loops/tasks/sidecar_groups.py stops the tasks that are left behind when a member moves.
+- manager/loops/tasks/sidecar_groups.py finds the tasks that are left behind when a member moves.
 - worker/agent/containers/shared_namespaces.py starts a sharer after its owners and stops it before them, even without a manager.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
 from common.compose.sidecars import list_group_owner_names, list_owner_names
-from common.model import Service, Task, TaskSpec, TaskState
+from common.model import Service, ServiceSpec, Task, TaskSpec, TaskState
 from common.one_off import ONE_OFF_LABEL
 from manager.state.tasks.slots import has_job_mode, is_handing_over, should_task_run
 from manager.state.tasks.specs import task_spec
@@ -53,14 +53,35 @@ def is_in_sidecar_group(view: StoreView, service: Service) -> bool:
 
 def list_other_members(view: StoreView, service: Service) -> list[Service]:
     """Return the rest of the service's group, nearest first."""
-    members = [service]
-    seen = {service.spec.name}
-    for member in members:  # grows during the loop
-        for neighbor in list_neighbors(view, member):
-            if neighbor.spec.name not in seen:
-                seen.add(neighbor.spec.name)
-                members.append(neighbor)
-    return members[1:]
+    return list_reachable_services(view, [service], list_neighbors)
+
+
+def list_reachable_services(
+    view: StoreView, starts: Iterable[Service], list_next: Callable[[StoreView, Service], Iterable[Service]]
+) -> list[Service]:
+    """Return the other services that `list_next` leads to, directly or not, nearest first."""
+    queue = [*starts]
+    start_count = len(queue)
+    seen = {service.spec.name for service in queue}
+    for service in queue:  # grows during the loop
+        for other in list_next(view, service):
+            if other.spec.name not in seen:
+                seen.add(other.spec.name)
+                queue.append(other)
+    return queue[start_count:]
+
+
+def list_linked_services(view: StoreView, service: Service, owners: Mapping[str, Collection[str]]) -> list[Service]:
+    """Return the rest of the group that the service would have with these `owners` of each service, by name."""
+
+    def list_linked(view: StoreView, member: Service) -> Iterator[Service]:
+        names = {other for other in owners if member.spec.name in owners[other]}
+        names.update(owners.get(member.spec.name, ()))
+        for name in sorted(names):
+            # An owner that does not exist still connects its sharers.
+            yield from view.find(Service, "name", name) or [Service(id="", spec=ServiceSpec(name=name))]
+
+    return [each for each in list_reachable_services(view, [service], list_linked) if each.id]
 
 
 def with_template(service: Service, template: TaskSpec) -> Service:
@@ -94,12 +115,7 @@ def list_connected_services(view: StoreView, service: Service) -> list[Service]:
     stack = view.find(Service, "stack", service.spec.labels.get(STACK_LABEL, ""))
     owners = {each.spec.name: _list_active_owner_names(view, each) for each in stack}
     owners.setdefault(service.spec.name, set()).update(list_owner_names(service.spec.task_template))
-
-    names = [service.spec.name]
-    for name in names:  # grows during the loop
-        sharers = {other for other in owners if name in owners[other]}
-        names += sorted((sharers | owners.get(name, set())) - {*names})
-    return [found for name in names[1:] for found in view.find(Service, "name", name)]
+    return list_linked_services(view, service, owners)
 
 
 def _list_active_owner_names(view: StoreView, service: Service) -> set[str]:
