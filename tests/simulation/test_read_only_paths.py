@@ -14,10 +14,7 @@ from common.protocol.wire import ShutdownReport
 from manager.api.volumes.volumes import move_volume
 from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.findings.data_locations import data_location_findings
-from manager.scheduling.scheduler.eligibility import (
-    TaskGroup,
-    explain_missing_item,
-)
+from manager.scheduling.scheduler.eligibility import TaskGroup, explain_missing_item
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.scheduling.scheduler.read_only_paths import PathRequirement
 from manager.state.tasks.slots import should_task_run

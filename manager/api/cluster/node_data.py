@@ -21,11 +21,7 @@ from common.protocol.node_data import (
 from manager.api.base import Endpoints
 from manager.api.cluster.drain_plan import DrainPlan
 from manager.auth.ca.authorizer import PEER_KEY
-from manager.scheduling.scheduler.eligibility import (
-    MOVABLE,
-    TaskGroup,
-    explain_missing_item,
-)
+from manager.scheduling.scheduler.eligibility import MOVABLE, TaskGroup, explain_missing_item
 from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.platform_stops import describe_platform_stops
 from manager.state.backups.backup_repositories import can_copy_backups, find_targets_lost_with_node

@@ -14,12 +14,7 @@ from common.api import http
 from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
-from manager.scheduling.scheduler.eligibility import (
-    MOVABLE,
-    Eligibility,
-    TaskGroup,
-    explain_missing_item,
-)
+from manager.scheduling.scheduler.eligibility import MOVABLE, Eligibility, TaskGroup, explain_missing_item
 from manager.scheduling.scheduler.platform_stops import suggest_platform_change
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager

@@ -15,9 +15,7 @@ from common.model import Node, Service, Stack, Task, VolumePlacement
 from common.model.shared import Platform
 from common.responses.builds import BuildPlatformsJson, NodePlatformJson, ServicePlatformJson
 from manager.api.base import Endpoints
-from manager.scheduling.scheduler.eligibility import (
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import TaskGroup
 from manager.stacks.revisions import find_stack
 from manager.state.constraints import format_platform, parse_constraint
 from manager.state.scoped_view import caller_owns_name

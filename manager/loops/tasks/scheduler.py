@@ -19,9 +19,7 @@ from common.reasons import Reason
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.chooser import NodeChooser
-from manager.scheduling.scheduler.eligibility import (
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import TaskGroup
 from manager.scheduling.scheduler.filters import VolumeLocalityFilter, is_schedulable
 from manager.scheduling.scheduler.host_items import REPORT_TIMEOUT
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures

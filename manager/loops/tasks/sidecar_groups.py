@@ -15,11 +15,7 @@ from common.compose.sidecars import list_group_owner_names
 from common.model import Node, Service, Task
 from common.model.stop_reason import StopReason
 from manager.loops.tasks.scheduler import predict_node
-from manager.scheduling.scheduler.eligibility import (
-    TRANSIENT,
-    Eligibility,
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import TRANSIENT, Eligibility, TaskGroup
 from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.state.tasks.runs import has_task_started

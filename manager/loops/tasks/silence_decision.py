@@ -34,11 +34,7 @@ from typing import NamedTuple
 
 from common.model import Node, Service, Task, TaskState
 from manager.loops.tasks.restart_backoff import is_task_start_held
-from manager.scheduling.scheduler.eligibility import (
-    TaskGroup,
-    explain_missing_item,
-    has_other_node,
-)
+from manager.scheduling.scheduler.eligibility import TaskGroup, explain_missing_item, has_other_node
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.state.lookup import node_name
 from manager.state.services.policy import service_policy

@@ -9,10 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from common.model import Service, Task, TaskState
-from manager.scheduling.scheduler.eligibility import (
-    Eligibility,
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import Eligibility, TaskGroup
 from manager.scheduling.scheduler.pins import without_excluded_services
 from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
 from manager.scheduling.scheduler.usage import NodeLoadCache

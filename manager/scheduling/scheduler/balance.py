@@ -21,10 +21,7 @@ from common.model.service_policy import START_FIRST
 from common.model.shared import Mount
 from common.specs.volume_placement import is_shared_storage
 from common.web.service_routes import explicit_web_routes
-from manager.scheduling.scheduler.eligibility import (
-    Eligibility,
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import Eligibility, TaskGroup
 from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels

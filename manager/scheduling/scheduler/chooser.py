@@ -21,10 +21,7 @@ from typing import NamedTuple
 from common.model import Node, Service, Task, TaskState
 from common.specs.bind_mounts import writable_host_paths
 from manager.scheduling.scheduler.devices import has_idle_gpus, requests_gpu_count
-from manager.scheduling.scheduler.eligibility import (
-    Eligibility,
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import Eligibility, TaskGroup
 from manager.scheduling.scheduler.filters import (
     NodeFilterPipeline,
     is_schedulable,

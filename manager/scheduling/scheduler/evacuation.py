@@ -17,11 +17,7 @@ from common.model import EPOCH, Node, Service, Task, TaskState, VolumePlacement,
 from common.model.finishing import Finishing
 from common.model.volume_placement import MOVE_BLOCKED
 from manager.scheduling.scheduler.balance import has_local_data, is_task_pinned
-from manager.scheduling.scheduler.eligibility import (
-    MOVABLE,
-    Eligibility,
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import MOVABLE, Eligibility, TaskGroup
 from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.replicas import (
     can_be_primary,

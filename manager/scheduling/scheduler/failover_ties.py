@@ -10,9 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from common.model import Node, TaskSpec, VolumePlacement
-from manager.scheduling.scheduler.eligibility import (
-    VolumeGroup,
-)
+from manager.scheduling.scheduler.eligibility import VolumeGroup
 from manager.scheduling.scheduler.filters import external_volumes
 from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.pins import list_volume_anchors

@@ -5,11 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from common.model import Node, Service, Task
-from manager.scheduling.scheduler.eligibility import (
-    MOVABLE,
-    Eligibility,
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import MOVABLE, Eligibility, TaskGroup
 from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.constraints import format_platform

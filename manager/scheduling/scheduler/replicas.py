@@ -13,13 +13,7 @@ from datetime import datetime, timedelta
 from common.model import EPOCH, Node, Service, Task, VolumePlacement, VolumeState
 from common.specs.host_items import HostItem
 from common.text.sizes import format_size
-from manager.scheduling.scheduler.eligibility import (
-    MOVABLE,
-    TRANSIENT,
-    Eligibility,
-    TaskGroup,
-    VolumeGroup,
-)
+from manager.scheduling.scheduler.eligibility import MOVABLE, TRANSIENT, Eligibility, TaskGroup, VolumeGroup
 from manager.scheduling.scheduler.host_items import count_missing_items, list_start_items
 from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels

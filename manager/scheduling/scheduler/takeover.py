@@ -10,10 +10,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from common.model import Task, TaskState
-from manager.scheduling.scheduler.eligibility import (
-    Eligibility,
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import Eligibility, TaskGroup
 from manager.scheduling.scheduler.usage import NodeLoad, holds_resources, task_reservation
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import task_spec

@@ -15,11 +15,7 @@ from common.specs.subnet_warnings import describe_address_shortage, describe_sho
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.allocator.networks import allocate_networks, is_network_allocated
 from manager.scheduling.allocator.services import service_overlay_networks
-from manager.scheduling.scheduler.eligibility import (
-    MOVABLE,
-    Eligibility,
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import MOVABLE, Eligibility, TaskGroup
 from manager.scheduling.scheduler.filters import (
     NodeFilterPipeline,
     is_schedulable,

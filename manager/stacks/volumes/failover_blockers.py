@@ -20,12 +20,7 @@ from common.specs.bind_mounts import normalize_host_path, writable_host_paths
 from common.specs.volume_labels import find_failover_labels
 from common.specs.volume_names import SLOT_TEMPLATE
 from common.specs.volume_placement import is_global
-from manager.scheduling.scheduler.eligibility import (
-    MOVABLE,
-    TRANSIENT,
-    Eligibility,
-    TaskGroup,
-)
+from manager.scheduling.scheduler.eligibility import MOVABLE, TRANSIENT, Eligibility, TaskGroup
 from manager.scheduling.scheduler.failover_ties import declares_failover, find_lone_external_volumes
 from manager.scheduling.scheduler.filters import ConstraintFilter
 from manager.scheduling.scheduler.obstacles import Obstacle
