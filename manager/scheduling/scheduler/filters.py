@@ -13,8 +13,9 @@ from typing import Protocol
 
 from common.limits import MAX_NETWORK_TASKS
 from common.model import Node, PortConfig, Service, Task, TaskSpec, TaskState
+from common.model.list_index import find_entries
 from common.model.service import NodePin, Placement
-from common.model.shared import Platform
+from common.model.shared import Mount, Platform
 from manager.scheduling.scheduler.devices import (
     DeviceFilter,
     NvidiaRuntimeFilter,
@@ -267,7 +268,12 @@ def placement_filters(spec: TaskSpec) -> Iterator[NodeFilter]:
 def external_volumes(spec: TaskSpec) -> list[str]:
     """Return the names of the spec's external volumes, excluding templated names."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
-    return [mount.source for mount in mounts if mount.external and "{{" not in mount.source]
+    external = find_entries(mounts, _classify_mount, "external")  # this is called for each of a service's volumes
+    return [mount.source for mount in external if "{{" not in mount.source]
+
+
+def _classify_mount(mount: Mount) -> str:
+    return "external" if mount.external else ""
 
 
 def node_satisfies_placement(node: Node, spec: TaskSpec) -> bool:

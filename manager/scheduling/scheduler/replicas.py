@@ -192,15 +192,21 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
     items = _list_user_items(view, group)
     candidates.sort(key=lambda node: count_missing_items(node, items))
 
-    attempts = [[VolumeGroup(view, p) for p in group]]
-    if any(_is_drained(view, p.primary) for p in group):  # idle readers must not make the drain stop the writers
-        attempts.append([VolumeGroup(view, p, with_idle_readers=False) for p in group])
-    for followers in attempts:
-        eligibilities = [Eligibility(each, TRANSIENT) for each in followers]
-        for node in candidates:
-            can_follow = all(each.accepts(NodeLoad(node)) for each in eligibilities)
-            if can_follow and all(p.primary == node.id or _can_receive(view, p, node) for p in group):
-                return node.id
+    target = _find_move_target(view, group, candidates, with_idle_readers=True)
+    if not target and any(_is_drained(view, p.primary) for p in group):  # otherwise, the drain would stop the writers
+        return _find_move_target(view, group, candidates, with_idle_readers=False)
+    return target
+
+
+def _find_move_target(
+    view: StoreView, group: Sequence[VolumePlacement], candidates: Iterable[Node], *, with_idle_readers: bool
+) -> str:
+    followers = (VolumeGroup(view, placement, with_idle_readers=with_idle_readers) for placement in group)
+    eligibilities = [Eligibility(each, TRANSIENT) for each in followers]
+    for node in candidates:
+        can_follow = all(each.accepts(NodeLoad(node)) for each in eligibilities)
+        if can_follow and all(p.primary == node.id or _can_receive(view, p, node) for p in group):
+            return node.id
     return ""
 
 
