@@ -34,7 +34,16 @@ from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
 from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
 from worker.storage.backups.retention import select_expired_snapshots
-from worker.storage.replication import delivery, group_sync, reachability, replica_store, replicator, schedule, steps
+from worker.storage.replication import (
+    delivery,
+    group_sync,
+    lag,
+    reachability,
+    replica_store,
+    replicator,
+    schedule,
+    steps,
+)
 from worker.storage.replication.group_sync import GroupSync
 from worker.storage.replication.manifest import BLOCK_SIZE
 from worker.storage.replication.memory_workspace import MemoryWorkspaces
@@ -404,6 +413,25 @@ async def test_unreachable_node_is_left_out_of_syncs_and_catches_up_when_it_retu
     link.heal()
     await eventually(lambda: node_c.replicator.volume_states()["data"].epoch == 1)
     await eventually(lambda: not node_a.replicator.volume_states()["data"].error)
+
+
+async def test_primary_reports_the_lag_of_an_unreachable_replica_until_it_syncs(
+    testbed: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(replicator, "LAG_POLL_INTERVAL", 0.02)
+    monkeypatch.setattr(lag, "OVERDUE_AFTER", 0.1)
+    node_a, _, node_c = [await testbed.add_node(id) for id in "abc"]
+    await node_a.volumes.create("data")
+    link = BrokenLink(testbed.stack, monkeypatch, node_c, hangs=False)
+    testbed.set_placement("data", "a", "b", "c")
+
+    def read_flags() -> dict[str, tuple[bool, bool]]:
+        lags = node_a.replicator.volume_states()["data"].replica_lags
+        return {id: (each.is_failing, each.is_unreachable) for id, each in lags.items()}
+
+    await eventually(lambda: read_flags() == {"c": (True, True)})
+    link.heal()
+    await eventually(lambda: not read_flags())
 
 
 async def test_replica_ends_a_manifest_that_its_primary_no_longer_acknowledges(
