@@ -519,6 +519,8 @@ class VolumeReplicator:
             phase = MOVE_BLOCKED
         else:
             group.catch_up_errors.pop(node_id, None)
+            for name in catch_up.backlogs:
+                self._primaries[name].lags.record_success([node_id], time.monotonic(), None)
             phase = MOVE_READY
         finally:
             duty_ledger().forget(Duty.VOLUME_SYNC, subject)
