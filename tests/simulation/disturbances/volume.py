@@ -62,7 +62,7 @@ class NodeVolume:
 
     def accepts(self, sender: str, snapshot: Snapshot) -> bool:
         placement = self.placement
-        if placement is None or self.is_primary:
+        if placement is None or self._host not in placement.replicas or self.is_primary:
             return False
         return placement.primary == sender and placement.epoch == snapshot.epoch
 
