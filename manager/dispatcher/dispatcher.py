@@ -112,7 +112,7 @@ class Dispatcher:
                 store, self._endpoint_acks, self._other_managers.nodes_at_revision, statuses.flush
             ),
             usage=self._usage,
-            volumes=VolumeStateWriter(store),
+            volumes=VolumeStateWriter(store, clock, self._sessions.__contains__),
             clock=clock,
             heartbeat_timing=lambda: self._heartbeat_timing,
         )

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from itertools import islice
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -20,6 +21,7 @@ from manager.store.retry import commit_batch
 
 BATCH_DELAY = 0.5  # seconds to collect a batch
 BATCH_SIZE = 500  # states per commit
+MAX_ORPHAN_AGE = 2.0  # seconds for which a state is still committed after its node has left this manager
 MAX_SET_ASIDE_NAMES = 50  # per reported state
 MAX_ERROR_LENGTH = 500
 
@@ -28,16 +30,23 @@ _OBJECT_ID_PATTERN = re.compile(r"\b[a-z0-9]{25}\b")
 StateKey = tuple[str, str]  # node ID and volume name
 
 
+class _Report(NamedTuple):
+    state: VolumeState
+    received_at: float
+
+
 class VolumeStateWriter:
     """Batches volume state updates.
 
     The queue is bounded by the number of placements: a newer state replaces an uncommitted one, and volumes without a placement
-    are ignored.
+    are ignored. `has_session` returns whether a node is connected to this manager.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, clock: Callable[[], float], has_session: Callable[[str], bool]) -> None:
         self._store = store
-        self._pending: dict[StateKey, VolumeState] = {}
+        self._clock = clock
+        self._has_session = has_session
+        self._pending: dict[StateKey, _Report] = {}
         self._has_pending = asyncio.Event()
         self._urgent = asyncio.Event()  # skips the batch delay: services are down until a handover is recorded
 
@@ -51,7 +60,7 @@ class VolumeStateWriter:
             if view.find(VolumePlacement, "name", name)
         }
         for name, state in ({p.spec.name: VolumeState() for p in previous} | reported).items():
-            self._pending[node_id, name] = state
+            self._pending[node_id, name] = _Report(state, self._clock())
             if any(p.closed and state.handoff_count == p.close_count for p in view.find(VolumePlacement, "name", name)):
                 self._urgent.set()
         if self._pending:
@@ -65,7 +74,17 @@ class VolumeStateWriter:
             batch = {key: self._pending.pop(key) for key in [*islice(self._pending, BATCH_SIZE)]}
             if not self._pending:
                 self._has_pending.clear()
-            await commit_batch(self._store, batch, volume_placement_changes, on_unavailable=lambda: None)
+            await commit_batch(self._store, batch, self._build_changes, on_unavailable=lambda: None)
+
+    def _build_changes(self, view: StoreView, batch: Mapping[StateKey, _Report]) -> list[PutObject]:
+        """Leave out the delayed states of nodes that have left. They may have sent newer ones through another manager since."""
+        cutoff = self._clock() - MAX_ORPHAN_AGE
+        states = {
+            (node_id, name): report.state
+            for (node_id, name), report in batch.items()
+            if report.received_at >= cutoff or self._has_session(node_id)
+        }
+        return volume_placement_changes(view, states)
 
 
 def volume_placement_changes(view: StoreView, batch: Mapping[StateKey, VolumeState]) -> list[PutObject]:

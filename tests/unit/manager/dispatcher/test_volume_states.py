@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from common.model import Node, NodeDescription, VolumePlacement, VolumePlacementSpec, VolumeState
 from manager.dispatcher.volume_states import (
     MAX_ERROR_LENGTH,
+    MAX_ORPHAN_AGE,
     MAX_SET_ASIDE_NAMES,
     VolumeStateWriter,
     volume_placement_changes,
@@ -107,7 +108,7 @@ async def test_full_report_replaces_all_states_of_the_node() -> None:
             ]
         )
         store = ConflictingStore(opened._log, opened._machine, opened._clock)
-        writer = VolumeStateWriter(store)
+        writer = VolumeStateWriter(store, lambda: 0.0, lambda node_id: True)
         async with background_tasks(writer.run()):
             writer.put("n2", {"b": PRIMARY_STATE, "unknown": PRIMARY_STATE}, complete=True)
             await eventually(lambda: stored_states(opened.view(), "b") == {"n2": PRIMARY_STATE})
@@ -124,3 +125,18 @@ async def test_full_report_replaces_all_states_of_the_node() -> None:
         assert (len(state.error), len(state.preserved_volumes)) == (MAX_ERROR_LENGTH, MAX_SET_ASIDE_NAMES)
         assert stored_states(opened.view(), "c") == {"n3": REPLICA_STATE}
         assert store.conflicts_left == 0
+
+
+async def test_delayed_state_is_dropped_only_if_its_node_has_left_this_manager() -> None:
+    now = 0.0
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(make_placement("a"))])
+        writer = VolumeStateWriter(store, lambda: now, lambda node_id: node_id == "connected")
+        writer.put("connected", {"a": REPLICA_STATE}, complete=False)
+        writer.put("left", {"a": REPLICA_STATE}, complete=False)
+        now += MAX_ORPHAN_AGE + 1
+        writer.put("just left", {"a": REPLICA_STATE}, complete=False)
+
+        async with background_tasks(writer.run()):
+            await eventually(lambda: bool(stored_states(store.view(), "a")))
+        assert stored_states(store.view(), "a").keys() == {"connected", "just left"}
