@@ -16,7 +16,7 @@ from common.aio.change_signal import ChangeSignal
 from common.aio.timeouts import wait_event
 from common.model import Task
 from common.model.container import ContainerConfig
-from tests.simulation.disturbances.application import MIGRATION, STORE, Application
+from tests.simulation.disturbances.application import MIGRATION, STORE, WRITER, Application
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.containers.translate import container_spec
 from worker.engine.container.container import TASK_LABEL
@@ -59,6 +59,7 @@ class Container:
         self.service_id = task.service_id
         self.slot = Slot(task.service_id, task.slot, task.job_iteration.index if task.job_iteration else 0)
         self.image = spec.image
+        self.env = spec.env
         self.task_created_at = task.created_at
         self.is_healthy = False
         self.runtime = runtime
@@ -80,7 +81,8 @@ class Container:
         self.runtime.observer.on_container_start(self)
 
         if self.service_id == MIGRATION:
-            self.exit()
+            self._finish_starting()
+            loop.call_later(self.runtime.application.migration_time, self._complete, context=Context())
         elif start_time := self.runtime.application.start_time(self.service_id):
             loop.call_later(start_time, self._finish_starting, context=Context())
         else:
@@ -91,6 +93,10 @@ class Container:
             self.is_healthy = True
             self.runtime.observer.on_container_healthy(self)
             self.runtime.changed.notify()
+
+    def _complete(self) -> None:
+        if self.running:
+            self.exit()
 
     def stop(self, cause: str) -> None:
         if self.running:
@@ -121,7 +127,7 @@ class Container:
         else:
             phase = ContainerPhase.CREATED
 
-        is_stateless = self.service_id != STORE
+        is_stateless = self.service_id not in (STORE, WRITER)
         return ObservedContainer(
             container_id=self.id, phase=phase, health=health, stateless=is_stateless, **self._exit_details
         )

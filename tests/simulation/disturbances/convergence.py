@@ -7,9 +7,10 @@ from collections.abc import Callable
 from functools import partial
 
 from common.model import Node, Service, Task, TaskState, VolumePlacement, VolumeState
+from manager.state.services.dependencies import UPDATING_STATES
 from manager.state.tasks.slots import should_task_run
 from tests.harness.store_invariants import find_invariant_violations
-from tests.simulation.disturbances.application import JOB, LONG_JOBS, MIGRATION, SITE, STORE
+from tests.simulation.disturbances.application import GROUP, JOB, LONG_JOBS, MIGRATION, SITE, STORE
 from tests.simulation.disturbances.volume import SYNC_INTERVAL
 from tests.simulation.disturbances.world import World
 
@@ -39,6 +40,7 @@ class Convergence:
             return self.explain_unready_node() or self.explain_store(ended_at) or self.explain_incomplete_site()
 
         await self.wait_until("cluster-recovers", explain)
+        await self.wait_until("cluster-recovers", self.explain_incomplete_extras)
         for name in LONG_JOBS:
             await self.wait_until("cluster-recovers", partial(self._explain_unsettled_job, name))
             if not world.running(name):
@@ -92,6 +94,24 @@ class Convergence:
             return f"the site's update is {service.update_status.state}: {self._list_errors(SITE)}"
         return self.explain_count(SITE, world.application.site_replicas)
 
+    def explain_incomplete_extras(self) -> str:
+        world = self._world
+        for name in world.application.extras:
+            status = world.view().get(Service, name).update_status
+            if status and status.state in UPDATING_STATES:
+                return f"the update of {name} is {status.state}: {self._list_errors(name)}"
+            if missing := self.explain_count(name, 1):
+                return missing
+        if len({container.runtime.host for name in GROUP for container in world.running(name)}) > 1:
+            return "the sidecar is not next to its owner"
+        if world.has_leases and not any(node.description.confirmed_leases for node in world.view().all(Node)):
+            return "no node has confirmed the writer's lease"
+        return ""
+
+    def explain_running_migration(self) -> str:
+        is_running = self.list_desired_tasks(MIGRATION) or self._world.running(MIGRATION)
+        return f"the migration has not ended: {self._list_errors(MIGRATION)}" if is_running else ""
+
     def list_desired_tasks(self, service_id: str) -> list[Task]:
         tasks = self._world.view().find(Task, "service", service_id)
         return [task for task in tasks if should_task_run(task) and not task.status.state.terminal]
@@ -115,7 +135,7 @@ class Convergence:
         return f"the migration has not run: {self._list_errors(MIGRATION)}"
 
     def explain_incomplete_drain(self, host: str) -> str:
-        for service_id in (SITE, STORE, JOB):
+        for service_id in (SITE, STORE, JOB, *self._world.application.extras):
             if self._world.runtimes[host].running(service_id):
                 return f"{service_id} still runs on {host}: {self._list_errors(service_id)}"
         return self.explain_incomplete_site() or self.explain_count(STORE, 1) or self.explain_count(JOB, 1)

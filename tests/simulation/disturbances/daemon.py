@@ -120,7 +120,8 @@ class Daemon:
         clock = self._world.loop.time
         settings = DaemonSettings(state=runtime.directory)
         self.lease = VolumeLease(settings, cast(Any, runtime), lambda: self.host, clock, record_kill=lambda names: None)
-        self.lease.recover(self._assignments.current.homes.values())
+        stored = self._assignments.current
+        self.lease.recover(stored.homes.values(), stored.tasks.values())
         with patch.object(peer_lease_server, "boot_id", lambda: self._instance):
             self.promises = VolumePeerLeaseServer(
                 runtime.directory / "promises",
@@ -219,7 +220,7 @@ class Daemon:
 
         volumes = [name for name, volume in self.volumes.by_name.items() if volume.is_primary]
         description = replace(self._description, volumes=volumes, disk_pressure=self.has_disk_pressure)
-        return self._standby.describe(description)
+        return self._standby.describe(replace(description, confirmed_leases=self.lease.confirmed_leases))
 
     def _find_manager(self, address: str) -> Manager:
         return self._world.managers[self.host if address == LOCAL_MANAGER else host_of(address)]

@@ -11,7 +11,7 @@ import math
 
 from common.model.volume_placement import MAX_REPLICATION_LAG
 from tests.harness.stop_exceptions import FAILOVER_AFTER, NODE_WAIT, RECOVERY_DEADLINE, STATUS_DEADLINE
-from tests.simulation.disturbances.application import SITE, STORE
+from tests.simulation.disturbances.application import SITE, STORE, WRITER
 from tests.simulation.disturbances.containers import Container
 from tests.simulation.disturbances.world import World
 from worker.storage.replication.lag import OVERDUE_AFTER
@@ -59,6 +59,7 @@ class DeadlineMonitor:
         self._update_side()
         if self._suitable:
             self._check_site()
+            self._check_writer()
         if self._suitable and self._world.loop.now >= self._promised_until:
             self._check_failover()
             self._check_store_start()
@@ -109,6 +110,17 @@ class DeadlineMonitor:
             f"although {', '.join(sorted(self._suitable))} could run them"
         )
         self._oracle.require(count >= application.site_replicas, "service-is-back-in-time", detail)
+
+    def _check_writer(self) -> None:
+        """A task that has only just started may have no lease yet."""
+        waited = self._world.loop.now - max(self._failed_at, self._changed_at)
+        if (
+            self._world.has_leases
+            and WRITER not in self._oracle.started
+            and waited >= FAILOVER_AFTER + RECOVERY_DEADLINE
+        ):
+            detail = f"after {waited:.0f} seconds, the writer of shared storage is unreachable"
+            self._oracle.require(self._find_reachable(WRITER), "writer-is-replaced-in-time", detail)
 
     def _check_failover(self) -> None:
         world = self._world
@@ -163,7 +175,8 @@ class DeadlineMonitor:
     async def _check_status(self) -> None:
         world = self._world
         now = world.loop.now
-        unreachable = [name for name in (SITE, STORE) if not self._find_reachable(name)]
+        names = (SITE, STORE, WRITER) if world.application.extras else (SITE, STORE)
+        unreachable = [name for name in names if not self._find_reachable(name)]
         if not unreachable or now - self._changed_at < STATUS_DEADLINE:
             return
 

@@ -27,10 +27,12 @@ WEIGHTS = {
     "low-disk": 1,
     "fail-registry": 1,
     "deploy": 1,
+    "deploy-during": 4,
 }
 MIN_SERVERS = {
     "lose-address": 2,
     "cut": 2,
+    "deploy-during": 2,
     "reboot-offline": 2,
     "reboot-and-kill": 2,
     "cut-link": 3,
@@ -59,6 +61,8 @@ LONG_DISK_STALL_RATIO = 0.3
 DEATHS = (8, 15, 30, 70, 90, 90, 90, 90, 90, 400)  # seconds; 90 outlasts the deadlines, and 400 the five-minute waits
 REBOOT_TIMES = (3, 10, 30, 30, 70, 130)  # seconds for which a host is off
 REBOOT_PAUSES = (0.5, 2, 5, 15)  # seconds from a boot to the next shutdown or power failure
+OVERLAPPED_FAILURES = ("cut", "cut", "kill", "stall-daemon")
+DEPLOY_DELAYS = (0, 2, 7, 20, 45)  # seconds into a failure; a migration has ended after 45
 RECONNECTION_GAPS = (0, 0.5, 2, 4)  # seconds
 
 
@@ -130,6 +134,9 @@ def _choose_arguments(random: Random, name: str, hosts: Sequence[str], managers:
         case "reboot-and-kill":
             reboot = [managers[0], random.choice(REBOOT_TIMES), random.choice(REBOOT_PAUSES)]
             return [*reboot, random.choice(hosts[1:]), random.choice(DEATHS)]
+        case "deploy-during":
+            failure = random.choice(OVERLAPPED_FAILURES)
+            return [host, random.choice(DEPLOY_DELAYS), failure, *_choose_arguments(random, failure, hosts, managers)]
         case "low-disk":
             return [_choose_some(random, hosts)]
         case "fail-registry":

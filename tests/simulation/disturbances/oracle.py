@@ -11,13 +11,24 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextvars import Context
 
 from common.model import Node, Task, VolumePlacement
+from common.model.stop_reason import StopReason
 from manager.state.tasks.slots import should_task_run
 from manager.store.base import ObjectChange
 from manager.store.store import StoreStateMachine
 from manager.store.view import LiveStoreView
-from tests.harness.stop_exceptions import RECOVERY_DEADLINE, Replacement, StopException
+from tests.harness.stop_exceptions import FENCE_AFTER, RECOVERY_DEADLINE, Replacement, StopException
 from tests.harness.store_invariants import find_transition_violations
-from tests.simulation.disturbances.application import LONG_JOBS, REPORT, SITE, STORE, Application
+from tests.simulation.disturbances.application import (
+    EXCLUSIVE,
+    GROUP,
+    LONG_JOBS,
+    MIGRATION,
+    REPORT,
+    SITE,
+    STORE,
+    WRITER,
+    Application,
+)
 from tests.simulation.disturbances.containers import Container, Runtime, Slot
 from tests.simulation.disturbances.images import Registry
 from tests.simulation.disturbances.processes import ProcessLoop
@@ -27,12 +38,15 @@ INVARIANTS = (
     "no-healthy-task-stops",
     "no-job-dies",
     "no-run-starts-twice",
+    "nothing-overlaps",
+    "group-hands-over-together",
     "nothing-fails-over",
     "no-write-is-lost",
     "volumes-share-a-moment",
     "stopped-task-is-replaced",
     "service-is-back-in-time",
     "store-fails-over-in-time",
+    "writer-is-replaced-in-time",
     "status-reports-outage",
     "deploy-works",
     "drain-completes",
@@ -41,6 +55,9 @@ INVARIANTS = (
 MAX_REPLICA_LAG = 15.0  # seconds of writes before a cut that a failover may lose
 MAX_FREEZE_DELAY = 8.0  # seconds after a cut in which a store may still acknowledge writes
 
+MAX_RENEWAL_AGE = 4.0  # seconds for which a lease may not have been renewed when an outage is first seen
+
+DEPLOY_REASONS = (StopReason.UPDATE, StopReason.ROLLBACK, StopReason.SUPERSEDED, StopReason.JOB_RUN_ENDED)
 SILENCE_EXCEPTIONS = (StopException.DEAD_HOST, StopException.SILENT_NODE, StopException.HUNG_DISK)
 
 APPLIED: Counter[str] = Counter()  # how often each disturbance, invariant and exception applied
@@ -57,7 +74,10 @@ class Oracle:
         registry: Registry,
         view: Callable[[], LiveStoreView],
         log: Callable[[str], None],
+        seconds_without_renewal: Callable[[str], float],
     ) -> None:
+        self.deployed: set[str] = set()  # the services that this step deploys, which may replace their tasks
+        self.started: set[str] = set()  # the services of which a container has started in this step
         self.write_times: list[float] = []  # of all writes that the store has acknowledged
         self.last_writer = ""  # the host of the last of them
         self.shutting_down: set[str] = set()  # the hosts whose tasks would stop anyway
@@ -65,6 +85,7 @@ class Oracle:
         self.unsynced_since = (
             math.inf
         )  # since when no sync has succeeded, if a failover in this step may lose those writes
+        self._seconds_without_renewal = seconds_without_renewal
         self._loop = loop
         self._application = application
         self._runtimes = runtimes
@@ -89,6 +110,8 @@ class Oracle:
     def end_step(self) -> None:
         """Count the invariants that the observers below have enforced throughout the step."""
         self._granted.clear()
+        self.deployed.clear()
+        self.started.clear()
         self.cleanly_stopped.clear()
         self.unsynced_since = math.inf
         APPLIED.update(("no-healthy-task-stops", "no-job-dies", "nothing-fails-over"))
@@ -122,7 +145,8 @@ class Oracle:
     def _on_task_stop(self, task: Task, cause: str) -> None:
         runtime = self._runtimes.get(task.node_id)
         container = runtime.containers.get(task.id) if runtime else None
-        if container is not None and container.running:
+        is_deployed = task.service_id in self.deployed and task.stop_reason in DEPLOY_REASONS
+        if container is not None and container.running and not is_deployed:
             self.on_container_stop(container, cause)
         elif container is not None:
             self._judged.add(container.id)  # a start in progress may still complete, even after the step has ended
@@ -144,6 +168,10 @@ class Oracle:
     def on_container_start(self, container: Container) -> None:
         detail = f"{container.service_id} starts on {container.runtime.host}"
         self._log(detail)
+        self.started.add(container.service_id)
+        if container.service_id in EXCLUSIVE:
+            hosts = [host for host, runtime in self._runtimes.items() for _ in runtime.running(container.service_id)]
+            self.require(len(hosts) == 1, "nothing-overlaps", f"{detail}, and now runs on {' and '.join(hosts)}")
         if container.service_id == REPORT:
             is_first = container.slot not in self._started_runs
             self.require(is_first, "no-run-starts-twice", f"{detail}, although that run has started before")
@@ -166,17 +194,31 @@ class Oracle:
         has_stand_in = bool(self._find_stand_ins(container))
         if not has_stand_in:
             detail += ", and nothing runs in its place"
-        invariant = "no-job-dies" if container.service_id in LONG_JOBS else "no-healthy-task-stops"
+        invariant = "no-job-dies" if container.service_id in (*LONG_JOBS, MIGRATION) else "no-healthy-task-stops"
         self.require(exception, invariant, detail)
+        if container.service_id in GROUP and exception in SILENCE_EXCEPTIONS:
+            self._require_whole_group(container, detail)
         if exception is not None and exception.replacement is Replacement.FOLLOWS and not has_stand_in:
             self._unreplaced.setdefault(container.slot, set()).add(container.id)
             deadline = RECOVERY_DEADLINE + self._application.start_time(container.service_id)
             self._loop.call_later(deadline, self._require_replacement, container, detail, context=Context())
 
+    def _require_whole_group(self, container: Container, detail: str) -> None:
+        """Require that each member which would have kept serving next to the container is healthy next to one of its stand-ins."""
+        neighbors = (each for name in GROUP for each in container.runtime.running(name))
+        needed = [each.service_id for each in neighbors if each.is_healthy and each.id not in self._judged]
+        runtimes = (stand_in.runtime for stand_in in self._find_stand_ins(container))
+        is_whole = any(
+            all(any(each.is_healthy for each in other.running(name)) for name in needed) for other in runtimes
+        )
+        self.require(is_whole, "group-hands-over-together", f"{detail}, before its whole group was ready elsewhere")
+
     def _needs_no_exception(self, container: Container) -> bool:
         host = container.runtime.host
         if container.service_id == SITE and container.image != self._application.site_image:
             return True  # a deploy replaces it
+        if container.service_id in self.deployed - {SITE} and container.env != self._application.env:
+            return True
         if host in self.shutting_down:
             return True
 
@@ -186,7 +228,7 @@ class Oracle:
 
     def _list_applicable_exceptions(self, container: Container) -> list[StopException]:
         """Return the exceptions whose replacement exists, or can follow. None applies to a run without retries."""
-        if container.service_id == REPORT:
+        if container.service_id in (REPORT, MIGRATION):
             return []
 
         exceptions = []
@@ -221,7 +263,10 @@ class Oracle:
         host = container.runtime.host
         detail = f"{container.service_id} on {host} was stopped by {cause}"
         self._log(detail)
-        if container.id not in self._judged:
+        if container.service_id == WRITER:
+            is_due = self._seconds_without_renewal(host) >= FENCE_AFTER - MAX_RENEWAL_AGE
+            self.require(is_due or container.id in self._judged, "no-healthy-task-stops", detail)
+        elif container.id not in self._judged:
             self.require(self._use_exception(host, [StopException.FENCING]), "no-healthy-task-stops", detail)
 
     def on_freeze(self, container: Container) -> None:

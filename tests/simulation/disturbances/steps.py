@@ -13,7 +13,7 @@ from common.model import Task
 from common.model.volume_placement import MAX_REPLICATION_LAG
 from common.settings import DaemonSettings
 from tests.harness.stop_exceptions import StopException
-from tests.simulation.disturbances.application import LONG_JOBS, MIGRATION, STORE
+from tests.simulation.disturbances.application import LONG_JOBS, MIGRATION, OWNER, SITE, STORE
 from tests.simulation.disturbances.convergence import Convergence
 from tests.simulation.disturbances.deadlines import OUTAGE_FAILOVER_AFTER, DeadlineMonitor
 from tests.simulation.disturbances.grants import Grants
@@ -25,7 +25,8 @@ from worker.disk.pressure import has_disk_pressure
 BLOCKED_DRAIN_TIME = 20.0  # seconds for which a drain that cannot get its image is watched
 EXACT = "exact"  # as its last word, runs a step with `poll=0`
 EXACT_TIMING_DELAY = 1.0  # seconds until all stretched timers have fired
-DEPLOYING_STEPS = ("deploy", "low-disk", "fail-registry")  # these replace the site's tasks on purpose
+DEPLOYING_STEPS = ("deploy", "deploy-during", "low-disk", "fail-registry")  # these replace the site's tasks on purpose
+SLOW_MIGRATION_TIME = 40.0  # seconds
 PROMISE_RELEASE_TIME = 1.0  # seconds after its reconnection in which a primary gives up a promise
 LAG_REPORT_TIME = 30.0  # seconds after a cut until the managers know that the syncs fail
 REGISTRY_STATUSES = {"denies": 401, "forgets": 404}
@@ -51,8 +52,12 @@ class Steps:
             for name in LONG_JOBS:
                 await world.run_job(name)
                 await self._convergence.wait_until("deploy-works", partial(self._convergence.explain_unscheduled, name))
+            for name in world.application.extras:
+                await world.apply_spec(world.application.extra(name))
+                await self._convergence.wait_until("deploy-works", partial(self._convergence.explain_unscheduled, name))
         await world.apply_spec(world.application.site())
         await self._convergence.wait_for_recovery()
+        self._oracle.started.clear()
         world.outside.spawn(self._deadlines.run())
 
     async def perform(self, step: str) -> None:
@@ -277,6 +282,35 @@ class Steps:
             "deploy-works", lambda: self._convergence.explain_incomplete_migration(earlier)
         )
         await self._deploy_site()
+
+    async def do_deploy_during(self, host: str, delay: str, name: str, *arguments: str) -> None:
+        """Start a slow migration on the host, and then another step. `delay` seconds into that step, deploy everything again."""
+        world = self._world
+        world.application.migration_time = SLOW_MIGRATION_TIME
+        async with self._scheduling_only_on(host):
+            await world.run_job(MIGRATION)
+            await self._convergence.wait_until("deploy-works", partial(self._convergence.explain_count, MIGRATION, 1))
+
+        async with asyncio.TaskGroup() as group:
+            group.create_task(getattr(self, f"do_{name.replace('-', '_')}")(*arguments))
+            await asyncio.sleep(float(delay))
+            self._oracle.deployed.add(MIGRATION)
+            await self._update_services()
+            await world.apply_spec(world.application.job(MIGRATION))
+
+        await self._convergence.wait_until("cluster-recovers", self._convergence.explain_running_migration)
+        world.application.migration_time = 0.0
+        await self._convergence.wait_until("cluster-recovers", self._convergence.explain_unready_node)
+        await self._update_services()  # the failure may have rolled an update back
+
+    async def _update_services(self) -> None:
+        application = self._world.application
+        application.version += 1
+        extras = [name for name in application.extras if name != OWNER]  # only a real node restarts its sidecar with it
+        self._oracle.deployed.update((SITE, *extras))
+        await self._world.apply_spec(application.site())
+        for name in extras:
+            await self._world.apply_spec(application.extra(name))
 
     async def _deploy_site(self) -> None:
         self._world.application.version += 1

@@ -8,13 +8,15 @@ from typing import NamedTuple
 import pytest
 
 from common.model import Node, NodeStatus
+from common.model.service import TaskRestartPolicy
 from common.model.volume_placement import ReplicaLag
 from common.protocol.registry_api import AcceptedDigest
 from manager.dispatcher import failure_detection, liveness
 from manager.loops.services import restart
+from manager.loops.tasks import handovers, silence_decision
 from manager.loops.volumes import failover_decision
 from manager.scheduling.scheduler import chooser
-from manager.state.tasks import slots
+from manager.state.tasks import exclusive, slots
 from tests.simulation.disturbances import images
 from tests.simulation.disturbances.application import JOB
 from tests.simulation.disturbances.generate import SHAPES, generate_steps
@@ -56,8 +58,26 @@ BUGS = {
     "no-run-starts-twice": InjectedBug(
         "cluster servers=2 job=node2 poll=1; kill node2 15 0",
         slots,
-        "runs_at_most_once",
+        "restart_policy",
+        lambda service: TaskRestartPolicy(condition="any"),
+    ),
+    "nothing-overlaps": InjectedBug(
+        "cluster servers=2 job=node2 poll=1; cut node2 12 node1 0",
+        exclusive,
+        "_forbids_second_writer",
         lambda service: False,
+    ),
+    "group-hands-over-together": InjectedBug(
+        "cluster servers=2 start=25 job=node2 poll=1; cut node2 20 node1 0",
+        handovers,
+        "list_other_members",
+        lambda view, service: [],
+    ),
+    "writer-is-replaced-in-time": InjectedBug(
+        "cluster managers=3 job=node2 poll=1; cut node2 100 node1,node3 0",
+        silence_decision,
+        "has_confirmed_lease",
+        lambda task, node: False,
     ),
     "nothing-fails-over": InjectedBug(
         "cluster store=node2 poll=1; cut node2 20 node1,node3 0",
@@ -124,7 +144,9 @@ BUGS = {
     ),
 }
 SEQUENCES = {
-    "host-responds-before-its-heartbeats": "cluster store=node3 job=node2 poll=0; cut node1 4 node3,node2 2",
+    "host-responds-before-its-heartbeats": (
+        "cluster style=swarm store=node3 job=node2; stall-manager node1 0.35; cut node1 4.5 node3,node2 2"
+    ),
     "drain without a source for the image": "cluster servers=2 style=swarm; fail-registry denies node1 withhold",
     "replica returns before the primary": "cluster store=node2 poll=1; lose-address node1 70 node3,node2 8",
     "short cut of a slow site": "cluster servers=2 start=25 job=node2 poll=1; cut node2 8 node1 0",
@@ -133,6 +155,9 @@ SEQUENCES = {
     "only manager boots before its network": "cluster sites=3 job=node2 poll=1; reboot-offline node1 10 20",
     "original starts after its successor": "cluster start=25 sites=3; reboot node3 3 5; kill node1,node3 30 7",
     "both servers reboot in turn": "cluster servers=2 store=node2 poll=1; reboot node1,node2 70 2",
+    "deploy during a cut": "cluster servers=2 job=node2 poll=1; deploy-during node2 7 cut node2 35 node1 0",
+    "deploy just after a power cut": "cluster managers=3 job=node2 poll=1; deploy-during node2 0 kill node2 90 0",
+    "leased writer without a quorum": "cluster managers=3 job=node3 poll=1; stop-managers node1,node2 70 node1,node2,node3 0",
     "only manager's disk stalls": "cluster servers=2 store=node2 poll=1; stall-disk node1 80",
     "primary on the minority side": "cluster servers=4 managers=3 store=node4 volumes=2 poll=1; split node3,node4 70",
     "primary dies while its syncs fail": "cluster store=node2 poll=1; cut-replica-and-kill 35 90",

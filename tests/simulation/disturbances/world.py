@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 
 from msgspec.structs import replace
 
+from common.errors import Unavailable
 from common.model import Cluster, Network, NetworkSpec, Node, NodeSpec, Service, ServiceSpec, VolumePlacement
 from common.model.node import ManagerStatus
 from manager.store.base import Change, PutObject, StoreView
@@ -22,11 +24,13 @@ from tests.simulation.disturbances.containers import Container, Runtime
 from tests.simulation.disturbances.daemon import Daemon
 from tests.simulation.disturbances.disk import Disk
 from tests.simulation.disturbances.images import Registry
+from tests.simulation.disturbances.lease_contact import LeaseContact
 from tests.simulation.disturbances.manager import MANAGER_PORT, Manager
 from tests.simulation.disturbances.oracle import Oracle
 from tests.simulation.disturbances.processes import Process, ProcessLoop
 from tests.simulation.disturbances.volume import Snapshot
 
+COMMIT_TIMEOUT = 3.0  # seconds
 WRITE_INTERVAL = 1.0  # seconds
 POWER_OFF_DELAY = 0.5  # seconds from the exit of a host's processes, in which their connections close
 
@@ -54,7 +58,10 @@ class World:
         self.daemons: dict[str, Daemon] = {}
         self.disks = {host: Disk(loop.time) for host in hosts}
         self.outside = Process(loop, "", asyncio.Event())  # runs what no failure affects
-        self.oracle = Oracle(loop, application, self.runtimes, self.registry, self.view, log)
+        self._contact = LeaseContact(self)
+        self.oracle = Oracle(
+            loop, application, self.runtimes, self.registry, self.view, log, self._contact.seconds_without_renewal
+        )
         for host in hosts:
             self.runtimes[host] = Runtime(host, directory / host, application, self.oracle)
 
@@ -65,6 +72,11 @@ class World:
     def placement(self) -> VolumePlacement | None:
         """Return the placement of the store's first volume."""
         return next(iter(self.view().find(VolumePlacement, "name", VOLUME)), None)
+
+    @property
+    def has_leases(self) -> bool:
+        """Return whether the writer of shared storage is fenced and replaced, instead of waiting for its node."""
+        return len(self.managers) >= 3 and bool(self.application.extras)
 
     def running(self, service_id: str) -> list[Container]:
         return [container for runtime in self.runtimes.values() for container in runtime.running(service_id)]
@@ -86,6 +98,8 @@ class World:
         for host, runtime in self.runtimes.items():
             self._start_daemon(host, dict.fromkeys(self.application.volume_names, Snapshot()))
             self.outside.spawn(runtime.run_watchdog())
+        if self.has_leases:
+            self.outside.spawn(self._contact.run())
 
     async def shut_down(self, host: str) -> None:
         self.oracle.shutting_down.add(host)
@@ -136,7 +150,14 @@ class World:
     # -- the user
 
     async def commit(self, build: Callable[[StoreView], Iterable[Change]]) -> None:
-        await commit_with_retry(next(iter(self.managers.values())).store, build)
+        """Commit through the leader, once there is one."""
+        while True:
+            leader = self.consensus.leader
+            with suppress(Unavailable, TimeoutError):
+                async with asyncio.timeout(COMMIT_TIMEOUT):
+                    await commit_with_retry(self.managers[leader.host if leader else self.hosts[0]].store, build)
+                    return
+            await asyncio.sleep(COMMIT_TIMEOUT)
 
     async def apply_spec(self, spec: ServiceSpec) -> None:
         def admit(view: StoreView) -> Service:
