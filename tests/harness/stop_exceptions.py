@@ -6,7 +6,7 @@ harm that is worse than the stop. Only fencing may stop a task that nothing repl
 
 No row covers these:
 
-* A scheduled or one-off run without retries, on a node that returns within NODE_WAIT. Any other job is a task like the rest.
+* A run without retries, such as a migration, on a node that returns within NODE_WAIT. Any other job is a task like the rest.
 * The tasks on the workers of an only manager that loses its address, or loses several workers together, for less than NODE_WAIT.
 * A database on the worker of an only manager that reboots cleanly, or whose disk stalls or is full.
 

@@ -60,6 +60,18 @@ def utc_time(text: str) -> datetime:
     return datetime.fromisoformat(text).replace(tzinfo=UTC)
 
 
+def test_run_that_is_assigned_to_a_node_which_has_just_died_starts_elsewhere() -> None:
+    cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:59"))
+    cluster.step = lambda task, step=cluster.step: task.node_id != "node0" and step(task)
+    cluster.advance(62)
+    assert [task.node_id for task in cluster.tasks("job")] == ["node0"]
+
+    cluster.add_node("node1")
+    cluster.set_node("node0", state="down")
+    cluster.advance(5)
+    assert cluster.states() == [COMPLETE]
+
+
 def test_job_runs_on_schedule_and_not_on_create_or_update() -> None:
     cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     assert not cluster.tasks("job")

@@ -181,11 +181,13 @@ def _schedule_group(
 
     faulty_nodes = failures.faulty_nodes(first.service_id, view.now)
     chooser = NodeChooser(group, loads, ready, faulty_nodes)
+    service = view.get(Service, first.service_id)
+    awaited = find_awaited_tasks(view, service, first) if service else []
     requeue = False
     for task in chain((first,), tasks):
         if _awaits_withdrawal(view, task):
             continue
-        if wait := _describe_exclusive_wait(view, task):
+        if awaited and (wait := _describe_exclusive_wait(view, task, awaited)):
             yield from _record_exclusive_wait(view, task, wait)
             continue
         load = available = chooser.choose_node(task)
@@ -231,10 +233,9 @@ def _awaits_withdrawal(view: StoreView, task: Task) -> bool:
     return node is not None and not node.status.is_silent
 
 
-def _describe_exclusive_wait(view: StoreView, task: Task) -> str:
+def _describe_exclusive_wait(view: StoreView, task: Task, awaited: Iterable[Task]) -> str:
     """Return why the task gets no node yet, or "". A held task can prepare while its predecessor's node responds."""
-    service = view.get(Service, task.service_id)
-    for other in find_awaited_tasks(view, service, task) if service else ():
+    for other in awaited:
         if not is_task_start_held(task) or is_on_silent_node(view, other):
             return describe_exclusive_wait(view, other)
     return ""
