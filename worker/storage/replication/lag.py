@@ -12,14 +12,13 @@ from datetime import datetime
 
 from common.model import EPOCH, VolumePlacement
 from common.model.volume_placement import ReplicaLag
-from worker.disk.hangs import MAX_DISK_STALL, PROBE_INTERVAL
 from worker.storage.replication.change_check import DirectoryTreeSignature
 
 LAG_POLL_INTERVAL = 5.0  # seconds between calls of `update`
 # The primary's own outage also breaks its syncs, and must not prolong the failover that follows. Its links may fail a few seconds
-# apart, and it keeps reporting for a minute after its disk has failed.
+# apart, and it keeps reporting for a minute after its disk has failed (worker/disk/hangs.py).
 OVERDUE_AFTER = 15.0  # seconds without a completed sync, after which those to an unreachable node count as failing
-FAILING_AFTER = MAX_DISK_STALL + 3 * PROBE_INTERVAL  # likewise for any other error
+FAILING_AFTER = 90.0  # likewise for any other error
 _MIN_REFRESH_INTERVAL = 10.0  # seconds
 _REFRESH_RATIO = 0.1  # of the lag
 
