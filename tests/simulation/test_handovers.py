@@ -160,8 +160,9 @@ def test_unschedulable_successor_never_starts_on_the_returned_node() -> None:
     cluster.assert_only_original_remains()
 
 
-def test_successor_stays_if_the_returned_node_reports_the_original_as_dead() -> None:
-    cluster = SlowCluster(PROJECT)
+@pytest.mark.parametrize("spec", [PROJECT, replace(SWARM, mode=JOB, endpoint_spec=EndpointSpec())], ids=["site", "job"])
+def test_successor_stays_if_the_returned_node_reports_the_original_as_dead(spec: ServiceSpec) -> None:
+    cluster = SlowCluster(spec)
     cluster.mark("node1", "down")
     cluster.run(15)
     _, successor = cluster.live()

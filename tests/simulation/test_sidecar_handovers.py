@@ -64,6 +64,20 @@ def test_group_survives_a_false_alarm(is_cut_off: bool, outage: int) -> None:
     assert cluster.list_live_ids() == cluster.originals
 
 
+def test_group_stays_with_a_member_that_a_deploy_has_replaced_in_the_outage() -> None:
+    group = {"vpn": service(), "app": sharer()}
+    cluster = SlowServers(group)
+    cluster.cut_off_node(cluster.home)
+    cluster.run(5)
+    cluster.up(**group | {"app": sharer("next")})
+    (deployed,) = cluster.running(cluster.named("app").id)
+
+    cluster.set_node(cluster.home, state="ready")
+    cluster.run(15)
+    assert cluster.node_of(*group) == deployed.node_id
+    assert deployed.id in cluster.list_live_ids()
+
+
 def test_successors_stay_if_the_node_returns_from_a_power_failure() -> None:
     cluster = SlowServers(GROUP)
     cluster.set_node(cluster.home, state="down")

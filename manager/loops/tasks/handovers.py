@@ -5,11 +5,11 @@
    on it after RUN_WAIT.
 2. While the manager may be the one cut off, both keep running.
 3. If the node returns first, the original stays, and the successor is withdrawn. The successor stays instead if the original is
-   unhealthy, or is stateless and did not start first.
+   unhealthy, is stateless and did not start first, or has lost a member of its sidecar group to the successor's node.
 4. Of a service that shares a namespace, the task next to the owner's stays.
 
-A node that returns from a power failure needs a moment to report its dead tasks. A stateless successor that has started therefore
-keeps running for STATUS_REPORT_PERIOD. Any other is withdrawn immediately, because it may write to the original's data.
+A node that returns from a power failure needs a moment to report its dead tasks. A successor that has started therefore keeps
+running for STATUS_REPORT_PERIOD. One with a writable mount is withdrawn immediately, because it may write to the original's data.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from manager.loops.tasks.silence_decision import RUN_WAIT, find_wait_start
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD
 from manager.state.services.holds import published_tcp_targets, reported_ports
 from manager.state.services.kinds import runs_to_completion
-from manager.state.services.stateless import is_stateless
+from manager.state.services.stateless import is_stateless, writes_to_no_mount
 from manager.state.tasks.runs import has_task_started
 from manager.state.tasks.sidecars import find_current_node, list_live_tasks, list_other_members, list_owners
 from manager.state.tasks.slots import has_job_mode, is_slot_finished, remove_task, should_task_run, shut_down_task
@@ -73,12 +73,15 @@ def settle_handover(view: StoreView, service: Service, original: Task, key: str)
     successors = _list_successors(view, original)
     live = [task for task in successors if should_task_run(task)]
     report_deadline = pending_deadline(original.updated_at, STATUS_REPORT_PERIOD, view.now)
-    can_overlap = is_stateless(view, service, original)
+    can_overlap = writes_to_no_mount(view, service, original)
     if report_deadline and can_overlap and any(map(has_task_started, live)):
         yield Requeue(key, report_deadline)
         return
 
-    is_behind = can_overlap and any(_has_head_start(successor, original) for successor in live)
+    is_behind = is_stateless(view, service, original) and any(
+        _has_head_start(successor, original) for successor in live
+    )
+    is_behind = is_behind or any(_has_taken_member(view, service, successor, original) for successor in live)
     is_superseded = any(_supersedes(service, successor, original) for successor in live)
     yield from _end_handover(view, original, keeps_original=not (is_behind or is_superseded))
 
@@ -134,6 +137,16 @@ def _supersedes(service: Service, successor: Task, original: Task) -> bool:
     if successor.desired_state is TaskState.COMPLETE and successor.status.state is TaskState.COMPLETE:
         return True
     return original.status.state is not TaskState.RUNNING and _is_ready(service, successor, original)
+
+
+def _has_taken_member(view: StoreView, service: Service, successor: Task, original: Task) -> bool:
+    """Return whether a member of the group has started next to the successor, and a deploy or a crash has ended its own original."""
+    for member in list_other_members(view, service):
+        tasks = [*list_live_tasks(view, member)]
+        has_started = any(task.node_id == successor.node_id and has_task_started(task) for task in tasks)
+        if has_started and not any(task.node_id == original.node_id for task in tasks):
+            return True
+    return False
 
 
 def _has_head_start(successor: Task, original: Task) -> bool:

@@ -9,10 +9,13 @@ from manager.store.base import StoreView
 
 
 def is_stateless(view: StoreView, service: Service, task: Task) -> bool:
-    """Return whether the task is no job's, and writes to no mount but tmpfs. Only its node knows the volumes that the image declares."""
+    """Return whether the task is no job's, and writes to no mount."""
+    return not runs_to_completion(view, service) and writes_to_no_mount(view, service, task)
+
+
+def writes_to_no_mount(view: StoreView, service: Service, task: Task) -> bool:
+    """A tmpfs does not count. Only the task's node knows the volumes that the image declares."""
     status = task.status
-    if runs_to_completion(view, service):
-        return False
     if status.stateless:
         return True
     if status.container_status:
