@@ -62,6 +62,7 @@ class Container:
         self.env = spec.env
         self.task_created_at = task.created_at
         self.is_healthy = False
+        self.started_at = 0.0
         self.runtime = runtime
         self.bundle = runtime.directory / task.id
         self.labels = {TASK_LABEL: task.id}
@@ -78,6 +79,7 @@ class Container:
     def start(self) -> None:
         loop = asyncio.get_running_loop()
         self.running = True
+        self.started_at = loop.time()
         self.runtime.observer.on_container_start(self)
 
         if self.service_id == MIGRATION:

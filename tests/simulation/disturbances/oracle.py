@@ -23,7 +23,9 @@ from tests.simulation.disturbances.application import (
     GROUP,
     LONG_JOBS,
     MIGRATION,
+    OWNER,
     REPORT,
+    SIDECAR,
     SITE,
     STORE,
     WRITER,
@@ -55,6 +57,7 @@ INVARIANTS = (
 MAX_REPLICA_LAG = 15.0  # seconds of writes before a cut that a failover may lose
 MAX_FREEZE_DELAY = 8.0  # seconds after a cut in which a store may still acknowledge writes
 
+REPORT_DELAY = 0.1  # seconds after a container's start in which no manager can know of it
 MAX_RENEWAL_AGE = 4.0  # seconds for which a lease may not have been renewed when an outage is first seen
 
 DEPLOY_REASONS = (StopReason.UPDATE, StopReason.ROLLBACK, StopReason.SUPERSEDED, StopReason.JOB_RUN_ENDED)
@@ -146,7 +149,9 @@ class Oracle:
         runtime = self._runtimes.get(task.node_id)
         container = runtime.containers.get(task.id) if runtime else None
         is_deployed = task.service_id in self.deployed and task.stop_reason in DEPLOY_REASONS
-        if container is not None and container.running and not is_deployed:
+        is_withdrawn = task.stop_reason == StopReason.NODE_RETURNED
+        is_starting = is_withdrawn and container is not None and self._loop.now - container.started_at < REPORT_DELAY
+        if container is not None and container.running and not is_deployed and not is_starting:
             self.on_container_stop(container, cause)
         elif container is not None:
             self._judged.add(container.id)  # a start in progress may still complete, even after the step has ended
@@ -219,12 +224,20 @@ class Oracle:
             return True  # a deploy replaces it
         if container.service_id in self.deployed - {SITE} and container.env != self._application.env:
             return True
-        if host in self.shutting_down:
+        if host in self.shutting_down or self._follows_deployed_sidecar(container):
             return True
 
         was_silent = any((host, each) in self._granted for each in SILENCE_EXCEPTIONS)
         has_successor = any(other.task_created_at > container.task_created_at for other in self._find_peers(container))
         return was_silent and has_successor and not container.is_healthy
+
+    def _follows_deployed_sidecar(self, container: Container) -> bool:
+        """Return whether a deploy has moved the group, by starting the only sidecar next to the owner's stand-in."""
+        if container.service_id != OWNER or SIDECAR not in self.deployed:
+            return False
+        sidecars = (each for stand_in in self._find_stand_ins(container) for each in stand_in.runtime.running(SIDECAR))
+        is_abandoned = all(each.id in self._judged for each in container.runtime.running(SIDECAR))
+        return is_abandoned and any(each.id not in self._judged for each in sidecars)
 
     def _list_applicable_exceptions(self, container: Container) -> list[StopException]:
         """Return the exceptions whose replacement exists, or can follow. None applies to a run without retries."""

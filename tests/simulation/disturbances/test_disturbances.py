@@ -156,6 +156,7 @@ SEQUENCES = {
     "original starts after its successor": "cluster start=25 sites=3; reboot node3 3 5; kill node1,node3 30 7",
     "both servers reboot in turn": "cluster servers=2 store=node2 poll=1; reboot node1,node2 70 2",
     "deploy during a cut": "cluster servers=2 job=node2 poll=1; deploy-during node2 7 cut node2 35 node1 0",
+    "deploy moves a sidecar group": "cluster job=node3 poll=1; deploy-during node2 20 cut node1 58 node3,node2 2",
     "deploy just after a power cut": "cluster managers=3 job=node2 poll=1; deploy-during node2 0 kill node2 90 0",
     "leased writer without a quorum": "cluster managers=3 job=node3 poll=1; stop-managers node1,node2 70 node1,node2,node3 0",
     "only manager's disk stalls": "cluster servers=2 store=node2 poll=1; stall-disk node1 80",
