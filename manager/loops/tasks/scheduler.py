@@ -181,8 +181,7 @@ def _schedule_group(
 
     faulty_nodes = failures.faulty_nodes(first.service_id, view.now)
     chooser = NodeChooser(group, loads, ready, faulty_nodes)
-    service = view.get(Service, first.service_id)
-    awaited = find_awaited_tasks(view, service, first) if service else []
+    awaited = _list_awaited_tasks(view, first)
     requeue = False
     for task in chain((first,), tasks):
         if _awaits_withdrawal(view, task):
@@ -231,6 +230,11 @@ def _awaits_withdrawal(view: StoreView, task: Task) -> bool:
         return False
     node = view.get(Node, original.node_id)
     return node is not None and not node.status.is_silent
+
+
+def _list_awaited_tasks(view: StoreView, task: Task) -> list[Task]:
+    service = view.get(Service, task.service_id)
+    return find_awaited_tasks(view, service, task) if service else []
 
 
 def _describe_exclusive_wait(view: StoreView, task: Task, awaited: Iterable[Task]) -> str:
