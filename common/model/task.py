@@ -193,7 +193,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `node_wait_reason`: why it stays on a silent node (manager/loops/tasks/silence_decision.py), since `node_wait_started_at`.
     - `awaits_successor`: its node fell silent, and it is undecided whether it or a successor stays (manager/loops/tasks/handovers.py).
     - `waited_for_node`: it is waiting, or its node has only just returned, so an exit is attributed to the outage.
-    - `is_exclusive`: no later task starts while this one may run (manager/state/tasks/exclusive.py).
+    - `is_exclusive`: no later task starts while this one may run (manager/state/services/exclusive.py).
     - `lease_id`: if set, its worker fences it (manager/loops/tasks/exclusive.py). An ID is never reused.
     - `request_deadlines`: how long a replaced task may finish its requests (manager/state/services/finishing.py).
     - `displaced`: its worker must kill it, because another task of its slot is finishing its work.

@@ -11,8 +11,8 @@ from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.auth.ca.removal import node_removal_changes
 from manager.findings.cut_off import pending_choice_notices
 from manager.findings.finding import Finding, Kind
+from manager.state.services.repin import plan_repin
 from manager.state.tasks.slots import should_task_run, shut_down_task
-from manager.state.volumes.repin import plan_repin
 from manager.store.base import PutObject
 from tests.harness.findings import list_findings
 from tests.simulation.failover_site import DB, DB_WITH_LOGS, HOST_PATH, REPLICATED, Site, with_mount

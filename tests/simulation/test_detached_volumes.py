@@ -16,8 +16,8 @@ from manager.stacks.removal.service_removal import plan_service_removal
 from manager.stacks.removal.teardown import plan_stack_removal
 from manager.stacks.services.removed_services import MAX_FORMER_SERVICES
 from manager.stacks.volumes.kept_volumes import describe_kept_anonymous_volumes
+from manager.state.services.repin import move_pin
 from manager.state.vault import Vault
-from manager.state.volumes.repin import move_pin
 from manager.state.volumes.slot_pins import current_volumes
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation

@@ -13,8 +13,8 @@ from common.model.service import Dependency, TaskRestartPolicy
 from common.model.shared import Driver, Mount, VolumeOptions
 from common.reasons import Reason
 from manager.state.services.health import DEGRADED, FAILED, HEALTHY, assess_health
+from manager.state.services.repin import plan_repin
 from manager.state.status.problems import find_task_problem
-from manager.state.volumes.repin import plan_repin
 from manager.store.base import CommitEvent, DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.project_specs import bind, deploy, service, with_container

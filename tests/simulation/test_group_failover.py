@@ -8,8 +8,8 @@ from common.reasons import Reason
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.findings.volumes import promotion_findings
 from manager.state.services.health import assess_health
+from manager.state.services.repin import plan_repin
 from manager.state.services.task_condition import find_task_reason
-from manager.state.volumes.repin import plan_repin
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.failover_site import DB, DB_WITH_LOGS, EXTERNAL, HOST_PATH, REPLICATED, Site, with_mount
 from tests.simulation.volumes import service_with_volumes

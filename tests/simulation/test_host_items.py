@@ -25,8 +25,8 @@ from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.host_items import REPORT_TIMEOUT
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.services.health import CONVERGING
+from manager.state.services.repin import plan_repin
 from manager.state.tasks.slots import should_task_run
-from manager.state.volumes.repin import plan_repin
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec

@@ -17,8 +17,8 @@ from manager.findings.data_locations import data_location_findings
 from manager.scheduling.scheduler.eligibility import TaskGroup, explain_missing_item
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.scheduling.scheduler.read_only_paths import PathRequirement
+from manager.state.services.repin import plan_repin
 from manager.state.tasks.slots import should_task_run
-from manager.state.volumes.repin import plan_repin
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec

@@ -21,11 +21,11 @@ from manager.stacks.plans.plan import DeployRejected
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import default_rollback_revision, get_stack_revision
 from manager.stacks.services.rerun import start_service
+from manager.state.services.repin import plan_repin
 from manager.state.tasks.scale import with_replica_count
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import task_spec
 from manager.state.vault import Vault
-from manager.state.volumes.repin import plan_repin
 from manager.store.base import CommitEvent, PutObject
 from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.confinement import confinement_violation

@@ -26,8 +26,8 @@ from common.model.shared import EXTERNAL_LABEL, Driver, Mount, VolumeOptions
 from common.model.slot_pin import AnonymousVolume
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
+from manager.state.services.repin import plan_repin
 from manager.state.tasks.slots import reported_task_status
-from manager.state.volumes.repin import plan_repin
 from manager.state.volumes.slot_pins import current_slot_pins
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation

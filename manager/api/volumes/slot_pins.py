@@ -20,7 +20,7 @@ from manager.findings.empty_paths import list_empty_path_warnings
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name, require_object
 from manager.state.scoped_view import view_for_caller
-from manager.state.volumes.repin import plan_repin
+from manager.state.services.repin import plan_repin
 from manager.state.volumes.slot_pins import current_slot_pins, describe_pin_reasons, without_shared_paths
 from manager.store.base import Change, PutObject, StoreView
 

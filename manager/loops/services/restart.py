@@ -5,7 +5,7 @@ The successor has desired state READY, so that it can prepare. It starts once it
 during preparation, the successor is not even scheduled until then.
 
 After a boot, it also waits for its dependencies (manager/state/services/boot_order.py). A silent node does not end its wait for an
-exclusive task (manager/state/tasks/exclusive.py).
+exclusive task (manager/state/services/exclusive.py).
 
 On a drained node, a healthy task first waits until a suitable node has its image (manager/loops/images/drain_images.py). A task of a
 start-first service then keeps running until its successor is healthy.
@@ -43,13 +43,13 @@ from manager.scheduling.scheduler.evacuation import must_evacuate_task
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD, find_booting_dependency
 from manager.state.services.dependencies import is_update_in_progress
 from manager.state.services.disruption import is_running_healthy
+from manager.state.services.exclusive import find_awaited_tasks, must_prepare_first
 from manager.state.services.finishing import find_awaited_predecessors
 from manager.state.services.stable_version import runs_fallback_version
 from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.task_condition import slow_start_deadline
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.canary import is_update_paused
-from manager.state.tasks.exclusive import find_awaited_tasks, must_prepare_first
 from manager.state.tasks.held_containers import with_renewed_hold
 from manager.state.tasks.runs import active_job_runs, is_about_to_switch_version
 from manager.state.tasks.sidecars import with_template

@@ -1,4 +1,4 @@
-"""Records which tasks are exclusive (manager/state/tasks/exclusive.py), and puts sole writers under the fencing lease.
+"""Records which tasks are exclusive (manager/state/services/exclusive.py), and puts sole writers under the fencing lease.
 
 A lease stops a healthy task when its node loses the managers. A task therefore gets one only if a successor could take over:
 
@@ -19,7 +19,7 @@ from manager.loops.base import Requeue, TaskEvent
 from manager.loops.tasks.silence_decision import can_run_elsewhere
 from manager.state.cluster_version import check_cluster_version
 from manager.state.services.dependencies import resolve_dependency
-from manager.state.tasks.exclusive import is_migration, must_be_exclusive
+from manager.state.services.exclusive import is_migration, must_be_exclusive
 from manager.state.tasks.sidecars import list_other_members
 from manager.state.tasks.slots import should_task_run, total_completions
 from manager.store.base import Change, ObjectChange, PutObject, StoreView

@@ -21,7 +21,7 @@ from manager.loops.tasks.handovers import (
 )
 from manager.loops.tasks.silence_decision import Action, decide_on_silence, find_wait_start
 from manager.state.lookup import node_name
-from manager.state.tasks.exclusive import runs_without_retries
+from manager.state.services.exclusive import runs_without_retries
 from manager.state.tasks.sidecars import is_in_sidecar_group
 from manager.state.tasks.slots import should_task_run, shut_down_task
 from manager.store.base import Change, ObjectChange, PutObject, StoreView

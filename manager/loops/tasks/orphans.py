@@ -15,7 +15,7 @@ from common.model import Node, Task, TaskState, TaskStatus
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.tasks.silence_decision import find_remaining_exclusion
-from manager.state.tasks.exclusive import may_still_run, record_certain_stop
+from manager.state.services.exclusive import may_still_run, record_certain_stop
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 ORPHAN_TIMEOUT = timedelta(hours=24)

@@ -16,7 +16,7 @@ from common.model.stop_reason import StopReason
 from common.reasons import BOOT_REASONS
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.tasks.restart_backoff import is_task_start_held
-from manager.state.tasks.exclusive import may_still_run
+from manager.state.services.exclusive import may_still_run
 from manager.state.tasks.slots import (
     is_on_lost_node,
     is_task_stopped,

@@ -27,7 +27,7 @@ from manager.scheduling.scheduler.pins import NodeAffinity, has_slot_affinity
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.takeover import find_takeover
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
-from manager.state.tasks.exclusive import describe_exclusive_wait, find_awaited_tasks
+from manager.state.services.exclusive import describe_exclusive_wait, find_awaited_tasks
 from manager.state.tasks.sidecars import list_owners
 from manager.state.tasks.silent_tasks import is_on_silent_node
 from manager.state.tasks.slots import FAILURE_STATES, PENDING_MESSAGE

@@ -5,7 +5,7 @@ matches applies:
 
 1. While the manager may be the one cut off, it leaves everything alone but stateless tasks that can run elsewhere. It leaves
    those alone too if it has lost its own address.
-2. A sole writer of shared storage (manager/state/tasks/exclusive.py) waits, unless its node was removed.
+2. A sole writer of shared storage (manager/state/services/exclusive.py) waits, unless its node was removed.
 3. A task that runs to completion without a restart policy waits for RUN_WAIT. It never gets a successor, and fails instead of stopping.
 4. A task stops if a user has drained or removed its node.
 5. A global service's task waits, unless it would block an update.
@@ -37,10 +37,7 @@ from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.eligibility import TaskGroup, explain_missing_item, has_other_node
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.state.lookup import node_name
-from manager.state.services.policy import service_policy
-from manager.state.services.stateless import is_presumed_lost
-from manager.state.services.update_order import overlapping_version, starts_replacement_first
-from manager.state.tasks.exclusive import (
+from manager.state.services.exclusive import (
     LEASE_TIMEOUT,
     describe_exclusive_wait,
     has_confirmed_lease,
@@ -49,6 +46,9 @@ from manager.state.tasks.exclusive import (
     may_still_run,
     runs_without_retries,
 )
+from manager.state.services.policy import service_policy
+from manager.state.services.stateless import is_presumed_lost
+from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.sidecars import list_live_tasks, list_other_members, list_owners
 from manager.state.tasks.slots import (
     desired_replicas,

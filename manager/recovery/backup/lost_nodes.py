@@ -25,9 +25,9 @@ from manager.auth.ca.removal import node_removal_changes
 from manager.registry.mutations import delete_lost_content
 from manager.state.backups.backup_targets import find_backup_target, seal_backup_target, unseal_backup_key
 from manager.state.backups.rehearsal import REHEARSAL_REASON
+from manager.state.services.repin import move_pin
 from manager.state.tasks.runs import RUNNING, evaluate_job_run, list_job_runs, stop_active_runs
 from manager.state.vault import Vault
-from manager.state.volumes.repin import move_pin
 from manager.state.volumes.slot_pins import all_pins, describe_pin_reasons
 from manager.state.volumes.volume_lineage import choose_volume_data
 from manager.state.volumes.volume_losses import record_primary_removal, record_volume_loss

@@ -26,12 +26,12 @@ from manager.state.services.dependencies import (
     resolve_dependency,
 )
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker, is_task_stuck
+from manager.state.services.exclusive import describe_exclusive_wait, find_unreachable_awaited_tasks, is_migration
 from manager.state.services.finishing import describe_predecessor_wait
 from manager.state.services.port_conflicts import check_port_reachability
 from manager.state.services.stop_order import describe_stop_wait
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
-from manager.state.tasks.exclusive import describe_exclusive_wait, find_unreachable_awaited_tasks, is_migration
 from manager.state.tasks.held_containers import find_held_containers
 from manager.state.tasks.runs import active_job_runs, last_run_error
 from manager.state.tasks.sidecars import list_owners

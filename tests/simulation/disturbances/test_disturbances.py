@@ -16,7 +16,8 @@ from manager.loops.services import restart
 from manager.loops.tasks import handovers, silence_decision
 from manager.loops.volumes import failover_decision
 from manager.scheduling.scheduler import chooser
-from manager.state.tasks import exclusive, slots
+from manager.state.services import exclusive
+from manager.state.tasks import slots
 from tests.simulation.disturbances import images
 from tests.simulation.disturbances.application import JOB
 from tests.simulation.disturbances.generate import SHAPES, generate_steps

@@ -1,6 +1,6 @@
 """Pins a service to another node at a user's request. No data is copied.
 
-The user has made sure that a silent node is off, so this also ends the wait for an exclusive task (manager/state/tasks/exclusive.py).
+The user has made sure that a silent node is off, so this also ends the wait for an exclusive task (manager/state/services/exclusive.py).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from common.ids import random_object_id
 from common.model import Node, Service, SlotPin, Task
 from common.model.stop_reason import StopReason
 from manager.state.lookup import find_object, node_name
-from manager.state.tasks.exclusive import find_unreachable_awaited_tasks, record_certain_stop
+from manager.state.services.exclusive import find_unreachable_awaited_tasks, record_certain_stop
 from manager.state.tasks.sidecars import is_in_sidecar_group, list_live_tasks, list_other_members
 from manager.state.tasks.slots import choose_task_version, has_job_mode, new_task, should_task_run, shut_down_task
 from manager.state.volumes.colocation import SERVICE_LINKS, find_group
