@@ -160,6 +160,7 @@ class ReplicaSegmentUploader:
 
     def __init__(self, spool: Path, transfers: Sequence[ReplicaTransfer], failed: dict[str, Exception]) -> None:
         self.failed = failed
+        self.size = 0  # of all segments so far, in bytes
         self._spool = spool
         self._queues: Mapping[ReplicaTransfer, asyncio.Queue[int | None]] = {
             transfer: asyncio.Queue() for transfer in transfers
@@ -167,6 +168,7 @@ class ReplicaSegmentUploader:
         self._pending_counts: dict[int, int] = {}  # number of nodes that still need each segment
 
     def add(self, number: int) -> None:
+        self.size += (self._spool / str(number)).stat().st_size
         self._pending_counts[number] = len(self._queues)
         for queue in self._queues.values():
             queue.put_nowait(number)

@@ -93,6 +93,7 @@ class GroupSync:
             ) from None
         finally:
             self.cost.has_shadows = all(member.has_shadows for member in self._members)
+            self.cost.changed_bytes = sum(member.changed_bytes for member in self._members)
             if scans := [member.cpu_seconds for member in self._members if member.cpu_seconds is not None]:
                 self.cost.cpu_seconds = sum(scans)
 

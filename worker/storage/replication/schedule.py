@@ -38,6 +38,7 @@ _FAST_CPU_FACTOR_WITH_SHADOWS = 10
 _FAST_DURATION_FACTOR = (
     3  # for what the scanner's CPU time omits: flushes, the network, the replicas and other volumes' syncs
 )
+_FAST_WRITE_RATE = 2 * 10**6  # bytes per second; a faster writer is busy, and would lose throughput to more syncs
 _SUSTAINED_SYNCS = 3  # the first two syncs may both read everything
 
 
@@ -49,6 +50,7 @@ class VolumeSyncCost:
     hook_seconds: float = 0.0
     cpu_seconds: float | None = None
     has_shadows: bool = False
+    changed_bytes: int = 0
     queued_seconds: float = 0.0  # behind the syncs of other groups
 
 
@@ -153,5 +155,6 @@ def _compute_affordable_interval(cost: VolumeSyncCost, duration: float) -> float
     return max(
         cost.frozen_seconds * freeze_factor,
         (cost.cpu_seconds or 0.0) * cpu_factor,
+        cost.changed_bytes / _FAST_WRITE_RATE,
         (cost.queued_seconds + duration) * _FAST_DURATION_FACTOR,
     )

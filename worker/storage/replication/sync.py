@@ -105,6 +105,7 @@ class VolumeSync:
         self.transfers = {node.id: ReplicaTransfer(node) for node in nodes}
         self.cpu_seconds: float | None = None  # of the scanner; None until a pass has finished
         self.has_shadows = False
+        self.changed_bytes = 0
         self._volumes = volumes
         self._volume_history = volumes.read_history(info.name)
         self._history = history
@@ -206,6 +207,7 @@ class VolumeSync:
         uploader = ReplicaSegmentUploader(self._spool_dir / SEGMENTS_DIR, transfers, failed)
         async with self._helpers.start_scanner(job, uploader.add) as self._scanner, uploader.uploading():
             yield
+        self.changed_bytes = uploader.size
         for transfer in transfers:
             transfer.record_passes([result.parts for result in self._passes])
 

@@ -31,6 +31,8 @@ def intervals_after(spec: VolumePlacementSpec, costs: list[VolumeSyncCost | None
     [
         (DEFAULT, VolumeSyncCost(frozen_seconds=0.04, cpu_seconds=0.08, has_shadows=True), 1),
         (DEFAULT, VolumeSyncCost(cpu_seconds=0.3, has_shadows=True), 3),
+        (DEFAULT, VolumeSyncCost(changed_bytes=700_000), 1),
+        (DEFAULT, VolumeSyncCost(changed_bytes=20_000_000), 5),
         (DEFAULT, VolumeSyncCost(queued_seconds=0.8), 3),
         (DEFAULT, VolumeSyncCost(frozen_seconds=0.05, cpu_seconds=0.1), 2.5),
         (DEFAULT, VolumeSyncCost(frozen_seconds=2), 100),
