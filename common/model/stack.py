@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from common.model.base import EPOCH, Object, Spec
 from common.model.compose_import import FoundComposeProject
 from common.model.shared import Platform
+from common.model.web import WebRoute
 
 MAX_REVISIONS = 10  # per stack
 MAX_REVISIONS_SIZE = 4 << 20  # total per stack; the current revision may exceed it
@@ -308,7 +309,8 @@ class Revision(Spec, frozen=True, kw_only=True):
 
     `project_deploys`: see manager/stacks/checkouts/project_deploys.py. Versions before 0.9.0 do not record them.
 
-    `adopted_routes` has the addresses of directly added routes that it declared for the same service, by compose key.
+    `adopted_routes` has the directly added routes that it replaced by declaring their address for the same service, by compose key.
+    They refer to secrets and configs by name.
 
     `pruned_builds` lists the digests of its images that `shoal system prune --old-builds` has deleted.
 
@@ -340,7 +342,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     published_names: dict[str, list[str]] = {}
     pruned_builds: list[str] = []
     project_deploys: list[ProjectDeploy] = []
-    adopted_routes: dict[str, list[str]] = {}
+    adopted_routes: dict[str, list[WebRoute]] = {}
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):

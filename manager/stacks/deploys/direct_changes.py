@@ -6,7 +6,7 @@ This is a three-way merge of what the last deploy declared, what runs now, and w
 2. A rollback also keeps a count that was raised above both declarations.
 3. A count cannot stay if the new definition allows only one task.
 4. A route that the last deploy did not declare stays, unless a deployed service declares its address. It follows the declared
-   routes to another port, and the stack's secrets and configs to their new content. A rollback to before its declaration keeps it.
+   routes to another port, and the stack's secrets and configs to their new content. A rollback to before its declaration restores it.
 5. A renamed service inherits both.
 6. If no revision has the service, nothing counts as declared, so the merge can only keep too much.
 
@@ -16,7 +16,7 @@ group rewrites their routes.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
 from typing import NamedTuple
@@ -58,7 +58,7 @@ class MergedServices(NamedTuple):
     specs: dict[str, ServiceSpec]
     released: dict[str, ServiceSpec]
     notes: list[str]
-    adopted_routes: dict[str, list[str]]
+    adopted_routes: dict[str, list[WebRoute]]
 
 
 def merge_direct_changes(
@@ -85,7 +85,7 @@ def merge_direct_changes(
     return merged._replace(notes=merge.notes, adopted_routes=merge.adopted_routes)
 
 
-def record_adopted_routes(stack: Stack, adopted_routes: dict[str, list[str]]) -> Stack:
+def record_adopted_routes(stack: Stack, adopted_routes: dict[str, list[WebRoute]]) -> Stack:
     *earlier, current = stack.revisions
     current = replace(current, adopted_routes=current.adopted_routes | adopted_routes)
     return replace(stack, revisions=[*earlier, current])
@@ -103,7 +103,7 @@ class _Merge:
         self._prepared = prepared
         self._restored = restored
         self.notes: list[str] = []
-        self.adopted_routes: dict[str, list[str]] = {}
+        self.adopted_routes: dict[str, list[WebRoute]] = {}
 
         running = stack_services_by_id(view, prepared.name)
         keys = {spec.name.lower(): key for key, spec in prepared.services.items()}
@@ -182,9 +182,11 @@ class _Merge:
         return with_replica_count(spec, count)
 
     def _merge_routes(self, key: str, last: ServiceSpec, live: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
-        direct = _list_direct_routes(last, live, self._find_routes_adopted_since_target(key))
-        if adopted := [route.host_path for route in direct if key in self._claims.get(route.host_path, ())]:
-            self.adopted_routes[key] = adopted
+        direct = _list_direct_routes(last, live)
+        if adopted := [route for route in direct if key in self._claims.get(route.host_path, ())]:
+            self.adopted_routes[key] = [_map_files(route, self._find_file_name) for route in adopted]
+        declared = {route.host_path: route for route in list_own_routes(live) if route not in direct}
+        direct += self._restore_adopted_routes(key, declared)
 
         kept = self._select_unclaimed(key, direct)
         if not kept:
@@ -199,13 +201,31 @@ class _Merge:
             routes.sort(key=lambda route: order[route.host_path])
         return replace(spec, web=routes)
 
-    def _find_routes_adopted_since_target(self, key: str) -> set[str]:
-        """Return the addresses that were direct routes until a revision that this rollback undoes declared them."""
+    def _restore_adopted_routes(self, key: str, declared: Mapping[str, WebRoute]) -> Iterator[WebRoute]:
+        """Yield the direct routes that this rollback's undone revisions replaced, with the settings that they had before."""
         stack = find_stack(self._view, self._prepared.name)
         if self._restored is None or stack is None:
-            return set()
+            return
         undone = (revision for revision in stack.revisions if revision.number > self._restored.number)
-        return {address for revision in undone for address in revision.adopted_routes.get(key, ())}
+        routes = {route.host_path: route for revision in undone for route in revision.adopted_routes.get(key, ())}
+
+        for address, route in routes.items():
+            if address not in declared or key in self._claims.get(address, ()):
+                continue
+            if route == _map_files(declared[address], self._find_file_name):
+                yield declared[address]
+            elif self._has_files(route) and self._can_change(route):
+                yield route
+            else:
+                self._note(key, f"removing the route {address}, because its earlier settings cannot be restored")
+
+    def _has_files(self, route: WebRoute) -> bool:
+        translated = self._prepared.translated
+        secrets = {route.certificate, route.client_ca, route.basic_auth_secret} - {""}
+        secrets -= {request["Name"] for request in translated.secrets.values()}
+        configs = {*route.errors.values()} - {request["Name"] for request in translated.configs.values()}
+        has_secrets = all(self._view.find(Secret, "name", name.lower()) for name in secrets)
+        return has_secrets and all(self._view.find(Config, "name", name.lower()) for name in configs)
 
     def _adapt_routes(
         self, key: str, routes: list[WebRoute], live: ServiceSpec, spec: ServiceSpec, moves: PortMoves
@@ -243,13 +263,11 @@ class _Merge:
                 return file.spec.name
             return id
 
-        return replace(
-            route,
-            certificate=to_name(route.certificate),
-            client_ca=to_name(route.client_ca),
-            basic_auth_secret=to_name(route.basic_auth_secret),
-            errors={status: to_name(id) for status, id in route.errors.items()},
-        )
+        return _map_files(route, to_name)
+
+    def _find_file_name(self, id: str) -> str:
+        file = self._view.get(Secret, id) or self._view.get(Config, id)
+        return file.spec.name if file else id
 
     def release_routes(self, service: Service) -> ServiceSpec:
         """Return the spec of a service that is not deployed, without the direct routes that a deployed one declares."""
@@ -284,8 +302,18 @@ class _Merge:
         return not all(can_share_address(sharing_key, other) for other in self._claims.get(address, {}).values())
 
 
-def _list_direct_routes(last: ServiceSpec, live: ServiceSpec, adopted: Collection[str] = ()) -> list[WebRoute]:
-    declared = {route.host_path for route in list_own_routes(last)} - {*adopted}
+def _map_files(route: WebRoute, convert: Callable[[str], str]) -> WebRoute:
+    return replace(
+        route,
+        certificate=convert(route.certificate),
+        client_ca=convert(route.client_ca),
+        basic_auth_secret=convert(route.basic_auth_secret),
+        errors={status: convert(id) for status, id in route.errors.items()},
+    )
+
+
+def _list_direct_routes(last: ServiceSpec, live: ServiceSpec) -> list[WebRoute]:
+    declared = {route.host_path for route in list_own_routes(last)}
     return [route for route in list_own_routes(live) if route.host_path not in declared]
 
 

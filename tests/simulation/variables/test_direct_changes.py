@@ -151,6 +151,34 @@ def test_rollback_keeps_a_direct_route_that_the_undone_release_declared(laptop: 
     assert "keeping routes" in deploy(laptop, "3")
 
 
+def test_rollback_restores_the_password_of_a_direct_route(laptop: Checkout) -> None:
+    settings = {"more": "secrets: [users]", "rest": "secrets: {users: {file: users.txt}}"}
+    laptop.write({"users.txt": "ann:first"})
+    deploy(laptop, **settings)
+    laptop.shoal(f"service update --web-add address={CUSTOMER},basic-auth-secret=shop_users shop_web")
+    laptop.write({"users.txt": "ann:second"})
+    deploy(laptop, "2", web=f"{SHOP}, {CUSTOMER}", **settings)
+
+    laptop.shoal("rollback --yes")
+    assert laptop.service()["Spec"]["Web"][1]["Accounts"] == laptop.cluster.get("/secrets/shop_users")["ID"]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_rollback_never_leaves_a_direct_route_without_its_password(laptop: Checkout, is_deleted: bool) -> None:
+    laptop.write({"users.txt": "ann:first"})
+    laptop.shoal("secret create Users users.txt")
+    deploy(laptop)
+    laptop.shoal(f"service update --web-add address={CUSTOMER},basic-auth-secret=Users shop_web")
+    deploy(laptop, "2", web=f"{SHOP}, {CUSTOMER}")
+    if is_deleted:
+        deploy(laptop, "3", web=f"{SHOP}, {CUSTOMER}")
+        laptop.shoal("secret rm Users")
+
+    output = laptop.shoal("rollback --yes --to 1")
+    assert ("removing the route customer.internal" in output) is is_deleted
+    assert ["Accounts" in route for route in laptop.service()["Spec"]["Web"][1:]] == ([] if is_deleted else [True])
+
+
 @pytest.mark.parametrize("command", ["up --wait", "up --wait api"])
 def test_another_service_takes_over_a_direct_route(laptop: Checkout, command: str) -> None:
     deploy(laptop)
@@ -274,6 +302,16 @@ def test_deploy_user_keeps_the_route_of_an_admin_as_it_is(laptop: Checkout, port
     assert result.code == 0, result.output
     assert note in result.output
     assert routes(laptop) == {"www.shop": port, "customer": 80}
+
+
+def test_rollback_of_a_deploy_user_keeps_an_unchanged_route_of_an_admin(laptop: Checkout) -> None:
+    deploy(laptop, web="http://www.shop.internal:80")
+    laptop.shoal(ADD_CUSTOMER)
+    deploy(laptop, "2", web=f"http://www.shop.internal:80, {CUSTOMER}")
+
+    result = laptop.cluster.run_command(laptop.directory, ["rollback", "--yes"], None, Caller("ci", DEPLOY, ("shop",)))
+    assert result.code == 0, result.output
+    assert routes(laptop) == {"www.shop": 80, "customer": 80}
 
 
 def test_preview_gets_and_keeps_no_direct_change(laptop: Checkout) -> None:
