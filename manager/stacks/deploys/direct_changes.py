@@ -7,7 +7,7 @@ This is a three-way merge of what the last deploy declared, what runs now, and w
 3. A count cannot stay if the new definition allows only one task.
 4. A route that the last deploy did not declare stays, unless a deployed service declares its address. It follows the declared
    routes to another port, and the stack's secrets and configs to their new content. A rollback to before its declaration restores it.
-5. A renamed service inherits both.
+5. A renamed service inherits both. A removed one loses them, and the deploy names them.
 6. If no revision has the service, nothing counts as declared, so the merge can only keep too much.
 
 The merge changes the specs, and not the project, so a revision records only what was declared. Previews are left out, because their
@@ -82,6 +82,8 @@ def merge_direct_changes(
     for service in merge.others:
         if (spec := merge.release_routes(service)) != service.spec:
             merged.released[service.id] = spec
+    for service in merge.removed:
+        merge.note_lost_changes(service)
     return merged._replace(notes=merge.notes, adopted_routes=merge.adopted_routes)
 
 
@@ -96,7 +98,10 @@ def _keeps_direct_changes(view: StoreView, spec: ServiceSpec) -> bool:
 
 
 class _Merge:
-    """`predecessors` has the running service for each deployed key. `others` are those that stay, but are not deployed."""
+    """`predecessors` has the running service for each deployed key. `others` are those that stay, but are not deployed.
+
+    `removed` are those that have no successor.
+    """
 
     def __init__(self, view: StoreView, prepared: PreparedDeployment, vault: Vault, restored: Revision | None) -> None:
         self._view = view
@@ -116,8 +121,12 @@ class _Merge:
                 self.others.append(service)
         self.predecessors |= self._find_renamed(running)
 
+        remaining = {service.id for service in (*self.predecessors.values(), *self.others)}
+        self.removed = [service for service in running.values() if service.id not in remaining]
+
         routed = (service for service in self.others if self._may_lose_route(service))
-        self._declarations = find_last_declarations(view, prepared.name, [*self.predecessors.values(), *routed], vault)
+        compared = [*self.predecessors.values(), *routed, *self.removed]
+        self._declarations = find_last_declarations(view, prepared.name, compared, vault)
 
     def _find_renamed(self, running: dict[str, Service]) -> dict[str, Service]:
         after = {service.id: service for service in self.others}
@@ -159,6 +168,22 @@ class _Merge:
         if last and (undone := list_undone_changes(self._view, last.spec, live, new.spec)):
             self._note(key, f"undoing direct changes to {', '.join(undone)}")
         return spec
+
+    def note_lost_changes(self, service: Service) -> None:
+        """Name what a removed service would have kept. It may have been renamed, without anything that shows its successor."""
+        live = service.spec
+        last = self._declarations.get(service.id)
+        if last is None:
+            return
+
+        key = compose_service_key(live.name, live.labels)
+        count = desired_replicas(live.mode) or 0
+        if live.mode.replicated and count > 1 and not (last.has_count or last.spec.autoscale):
+            self._note(key, f"removing its {count} replicas, which were set directly")
+        if routes := self._select_unclaimed(key, _list_direct_routes(last.spec, live)):
+            names = summarize_names([route.host_path for route in routes])
+            advice = "to give one to another service, use `shoal service update --web-add`"
+            self._note(key, f"removing routes that were added directly: {names}; {advice}")
 
     def _merge_count(self, key: str, last: Declaration, live: ServiceSpec, new: Declaration) -> ServiceSpec:
         spec = new.spec

@@ -237,6 +237,18 @@ def test_renamed_service_inherits_scaling_and_route(laptop: Checkout) -> None:
     assert has_direct_changes(laptop, "app")
 
 
+def test_unrecognized_rename_names_the_lost_scaling_and_route(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app}}"})
+    laptop.shoal("up --wait")
+    add_direct_changes(laptop)
+
+    laptop.write({"compose.yaml": "services: {app: {image: app}}"})
+    assert "removing" not in laptop.shoal("plan app", 2)
+    output = laptop.shoal("up --wait")
+    assert "service web: removing its 3 replicas, which were set directly" in output
+    assert "service web: removing routes that were added directly: customer.internal" in output
+
+
 @pytest.mark.parametrize("is_during_update", [False, True])
 def test_automatic_rollback_keeps_scaling_and_route(laptop: Checkout, is_during_update: bool) -> None:
     settings = {"more": "depends_on: {db: {condition: service_started}}", "rest": "  db: {image: app}"}
