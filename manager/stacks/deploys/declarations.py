@@ -9,21 +9,26 @@ from typing import NamedTuple
 from common.compose.service_names import compose_service_key
 from common.errors import ShoalError
 from common.model import Service, ServiceSpec, WebRoute
+from common.model.stack import ROLLED_BACK
 from common.web.service_routes import normalize_routes, routes_from_labels
 from manager.stacks.deploys.partial_deploy import find_running_deployments
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
 from manager.stacks.revisions import find_stack
-from manager.state.progress_lookup import find_running_revision
+from manager.state.progress_lookup import find_running_revision, progress_in_revision
 from manager.state.tasks.slots import desired_replicas
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 
 
 class Declaration(NamedTuple):
-    """Holds a translated service, which has one replica unless it `has_count`."""
+    """Holds a translated service, which has one replica unless it `has_count`.
+
+    It `is_rolled_back` if no revision declares the version that runs instead, as after a failed rename.
+    """
 
     spec: ServiceSpec
     has_count: bool = False
+    is_rolled_back: bool = False
 
     @property
     def replicas(self) -> int:
@@ -45,18 +50,23 @@ def find_last_declarations(
         return {}
 
     ids = {}
+    rolled_back = set()
     for service in services:
         key = compose_service_key(service.spec.name, service.spec.labels)
-        if key in find_running_revision(stack, service).project.get("services", {}):
+        revision = find_running_revision(stack, service)
+        if key in revision.project.get("services", {}):
             ids[key] = service.id
+        progress = progress_in_revision(revision, service)
+        if progress and progress.state == ROLLED_BACK:
+            rolled_back.add(key)
 
     declarations: dict[str, Declaration] = {}
     with suppress(ShoalError):  # a revision that this release cannot read must not block the deploy that replaces it
         for deployment in find_running_deployments(view, stack, ids, vault):
             if deployment.only:
                 prepared = prepare_deployment(stack_name, deployment)
-                keys = prepared.services.keys() & {*deployment.only}
-                declarations |= {ids[key]: read_declaration(prepared, key) for key in keys}
+                for key in prepared.services.keys() & {*deployment.only}:
+                    declarations[ids[key]] = read_declaration(prepared, key)._replace(is_rolled_back=key in rolled_back)
     return declarations
 
 

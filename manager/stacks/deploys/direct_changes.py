@@ -165,7 +165,7 @@ class _Merge:
 
         spec = self._merge_count(key, last or Declaration(ServiceSpec()), live, new)
         spec = self._merge_routes(key, last.spec if last else ServiceSpec(), live, spec)
-        if last and (undone := list_undone_changes(self._view, last.spec, live, new.spec)):
+        if last and not last.is_rolled_back and (undone := list_undone_changes(self._view, last.spec, live, new.spec)):
             self._note(key, f"undoing direct changes to {', '.join(undone)}")
         return spec
 

@@ -249,6 +249,21 @@ def test_unrecognized_rename_names_the_lost_scaling_and_route(laptop: Checkout) 
     assert "service web: removing routes that were added directly: customer.internal" in output
 
 
+def test_rollback_of_a_rename_is_not_a_direct_change(laptop: Checkout) -> None:
+    deploy(laptop)
+    for release, code in (("crash", 1), ("crash", 1), ("2", 0)):
+        service = f"image: app, environment: [RELEASE={release}], x-shoal: {{web: '{SHOP}'}}"
+        laptop.write({"compose.yaml": f"services: {{app: {{{service}}}}}"})
+        assert "undoing" not in laptop.shoal("up --wait", code)
+
+
+def test_direct_change_after_a_failed_release_is_named(laptop: Checkout) -> None:
+    deploy(laptop)
+    deploy(laptop, "crash")
+    laptop.shoal("service update --env-add DEBUG=1 shop_web")
+    assert "undoing direct changes to environment.DEBUG\n" in deploy(laptop, "2")
+
+
 @pytest.mark.parametrize("is_during_update", [False, True])
 def test_automatic_rollback_keeps_scaling_and_route(laptop: Checkout, is_during_update: bool) -> None:
     settings = {"more": "depends_on: {db: {condition: service_started}}", "rest": "  db: {image: app}"}
