@@ -188,7 +188,7 @@ class WorkerDaemon:
         images = self._images = LocalImageStore(
             settings, events, users_of, layers, snapshots.referenced_layer_chain_ids, above_reserve
         )
-        self._volumes = LocalVolumeStore(settings, events)
+        self._volumes = LocalVolumeStore(settings, events, lambda: membership.identity.blocks_outbound)
         self._networks = networks = LocalNetworkManager(settings, events, NetworkAttachmentClient(manager, membership))
         self._services = ServiceNetworkProgrammer(networks, membership.data_path_address)
         web_log = Path(settings.web_log) if settings.web_log else None

@@ -25,7 +25,7 @@ import msgspec
 import structlog
 
 from common.aio.shielded_thread import await_shielded, run_in_thread_shielded
-from common.errors import Conflict, InvalidArgument, NoSpace, NotFound
+from common.errors import Conflict, Forbidden, InvalidArgument, NoSpace, NotFound
 from common.fs.durable import fsync_directory, write_file_atomically
 from common.ids import check_name, random_hex_id
 from common.project_paths import CONFIG_FILE, CONTENT_NAME, PATH_KIND_LABEL
@@ -56,7 +56,7 @@ from worker.volumes.epoch_record import (
     read_epoch_record,
 )
 from worker.volumes.history import HistoryPoint, VolumeHistory, read_volume_history, write_volume_history
-from worker.volumes.options import mount_volume, validate_volume_options
+from worker.volumes.options import is_local_device, mount_volume, validate_volume_options
 from worker.volumes.pool.layout import BALLAST_DIR, RECOVERED_FILES_DIR
 from worker.volumes.pool.projects import report_pool_usage_in
 from worker.volumes.project_record import has_application_data
@@ -66,11 +66,14 @@ log = structlog.get_logger()
 
 
 class LocalVolumeStore:
-    def __init__(self, settings: DaemonSettings, events: EventBus) -> None:
+    def __init__(
+        self, settings: DaemonSettings, events: EventBus, blocks_outbound: Callable[[], bool] = lambda: False
+    ) -> None:
         self.changed = asyncio.Event()  # set when a volume is created, renamed or removed
         self._directory = settings.root / "volumes"
         self.memory_dir = settings.state / "volume-syncs"  # for replication while the disk is full
         self._events = events
+        self._blocks_outbound = blocks_outbound
         self._volumes: dict[str, VolumeInfo] = {}
         self._list_cache: Sequence[VolumeInfo] | None = None  # reset when a volume is added or removed
         self._epoch_records: dict[str, VolumeEpochRecord] = {}
@@ -567,6 +570,12 @@ class LocalVolumeStore:
             info = self.get(name)
             self.revoke_shutdown_handover(name)
             if info.options and name not in self._mounted:
+                if self._blocks_outbound() and not is_local_device(info.options):
+                    raise Forbidden(
+                        f"a recovery rehearsal does not mount volume {name}, which may hold the real cluster's files: "
+                        "use another volume, or rehearse on another machine with --allow-outbound",
+                        ("volume", name),
+                    )
                 await mount_volume(info.options, self._data_dir(name))
                 self._mounted.add(name)
             self._users.setdefault(name, set()).add(container_id)

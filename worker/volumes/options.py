@@ -37,6 +37,12 @@ def validate_volume_options(options: Mapping[str, str]) -> dict[str, str]:
     return dict(options)
 
 
+def is_local_device(options: Mapping[str, str]) -> bool:
+    """Return whether the volume is known to be in this node's memory or at one of its paths. `//HOST/SHARE` is not a path."""
+    device = options["device"]
+    return options["type"] == "tmpfs" or (device.startswith("/") and not device.startswith("//"))
+
+
 def volume_mount_arguments(options: Mapping[str, str]) -> tuple[str, str]:
     """Return the device and options for mount(8), which expects the NFS server in the device instead of in Docker's `addr=`."""
     device, flags = options["device"], [flag for flag in options.get("o", "").split(",") if flag]
