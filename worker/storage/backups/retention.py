@@ -39,12 +39,13 @@ def _select_retained(snapshots: Sequence[BackupSnapshot], keep: Mapping[str, int
     """Return the IDs that any rule of the policy retains, as `restic forget` does. `snapshots` are ordered oldest first.
 
     Every rule but `last` retains one snapshot per period, so the first backup after a mistake would displace the last good one.
-    A policy without `last` therefore also retains the recent history.
+    A policy without `last` therefore also retains the recent history, and the previous snapshot however old it is.
     """
     retained: set[str] = set()
     if snapshots and "last" not in keep:
         since = snapshots[-1].time - RECENT_HISTORY
         retained.update(snapshot.id for snapshot in snapshots if snapshot.time >= since)
+        retained.update(snapshot.id for snapshot in snapshots[-2:])
 
     for period, count in keep.items():
         retained.update(snapshot.id for snapshot in _select_retained_by_rule(snapshots, period, count))

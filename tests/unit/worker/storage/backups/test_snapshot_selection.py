@@ -163,3 +163,9 @@ def test_first_backup_after_a_mistake_does_not_expire_the_last_good_one() -> Non
     snapshots = [snapshot(f"b{hour}", born=0) for hour in (0, 1, 100, 101)]
     assert expire(snapshots, daily=1) == ["b0", "b1"]
     assert expire(snapshots, daily=1, last=1) == ["b0", "b1", "b100"]
+
+
+@pytest.mark.parametrize("interval", [49, 72, 168])
+def test_last_good_backup_is_retained_even_if_it_is_older_than_48_hours(interval: int) -> None:
+    snapshots = [snapshot(f"b{number * interval}", born=0) for number in range(4)]
+    assert expire(snapshots, monthly=3) == [f"b{interval}"]
