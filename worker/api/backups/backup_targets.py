@@ -52,11 +52,11 @@ class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
             raise InvalidArgument("invalid Env entry: expected NAME=VALUE", field="Env")
         environment = {name: value for name, _, value in pairs}
         password = environment.pop("RESTIC_PASSWORD", "")
-        if password and self.key and password.strip() != self.key.strip():
+        key = parse_backup_key(self.key or password)
+        if password and parse_backup_key(password).password.strip() != key.password.strip():
             raise InvalidArgument(
                 "RESTIC_PASSWORD and --key-file specify different keys: remove one of them", field="Key"
             )
-        key = parse_backup_key(self.key or password)
         target = Target(name=self.name, repository=self.repository, environment=environment, key=key.password)
         validate_backup_target(target)
         return target, key.passphrase

@@ -11,9 +11,9 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from common.api import http
 from common.api.parse import parse_json
-from common.errors import Unavailable
+from common.errors import InvalidArgument, Unavailable
 from common.notation.pairs import collect_credentials
-from worker.api.backups.backup_targets import BackupTargetEndpoints
+from worker.api.backups.backup_targets import BackupTargetEndpoints, CreateBackupTargetRequest
 from worker.api.backups.backups import BackupRequest
 from worker.storage.backups.targets import BackupTargetStore
 
@@ -71,3 +71,19 @@ def test_request_that_may_be_forwarded_to_a_worker_has_only_the_password() -> No
     request = parse_json('{"Volume": "data", "Key": "password:cluster:hush"}', BackupRequest)
     assert request.key == "password"
     assert b"hush" not in msgspec.json.encode(request)
+
+
+@pytest.mark.parametrize(
+    ("variable", "key"),
+    [("password", "password:cluster:new\n"), ("password:cluster:old", "password:cluster:new")],
+)
+def test_key_may_accompany_credentials_that_have_its_password(variable: str, key: str) -> None:
+    request = CreateBackupTargetRequest(name="nas", repository="/nas", env=[f"RESTIC_PASSWORD={variable}"], key=key)
+    target, passphrase = request.to_target()
+    assert (target.key, target.environment, passphrase) == ("password", {}, "new")
+
+
+def test_key_is_refused_next_to_another_password() -> None:
+    request = CreateBackupTargetRequest(name="nas", repository="/nas", env=["RESTIC_PASSWORD=a"], key="b:cluster:c")
+    with pytest.raises(InvalidArgument, match="different keys"):
+        request.to_target()
