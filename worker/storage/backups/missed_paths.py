@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 
 from common.specs.inner_volumes import describe_missed_paths, find_outer_mount, parse_missed_paths
-from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL, Container
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL
 from worker.storage.backups.snapshots import INNER_VOLUMES_TAG, BackupSnapshot
 from worker.volumes.content import has_only_directories
@@ -14,12 +15,9 @@ from worker.volumes.local import LocalVolumeStore
 
 
 async def find_missed_paths(volumes: LocalVolumeStore, name: str, writers: Sequence[Container]) -> list[str]:
-    """Return the paths at which the volume's current tasks, or else its last one, have files in a volume that only their image declares."""
-    tasks = sorted((writer for writer in writers if TASK_LABEL in writer.labels), key=lambda task: task.record.created)
-    current = [task for task in tasks if task.running] or tasks[-1:]
-
+    """Return the paths at which the volume's tasks have files in a volume that only their image declares."""
     directories = {}
-    for container in current:
+    for container in _select_current_tasks(writers):
         for point in container.record.mounts:
             is_anonymous = point.anonymous or MOUNT_PATH_LABEL in point.labels
             outer = find_outer_mount(container.host_config.mounts, point.destination) if is_anonymous else None
@@ -31,6 +29,23 @@ async def find_missed_paths(volumes: LocalVolumeStore, name: str, writers: Seque
         if not await asyncio.to_thread(has_only_directories, directory):
             paths.add(path)
     return sorted(paths)
+
+
+def _select_current_tasks(writers: Sequence[Container]) -> Iterator[Container]:
+    """Yield each service's running tasks, or else its last one."""
+    by_service = defaultdict[str, list[Container]](list)
+    for writer in sorted(writers, key=lambda writer: writer.record.created):
+        if TASK_LABEL in writer.labels:
+            by_service[writer.labels.get(SERVICE_LABEL, "")].append(writer)
+
+    for tasks in by_service.values():
+        yield from [task for task in tasks if task.running] or tasks[-1:]
+
+
+def carry_over_missed_paths(snapshots: Sequence[BackupSnapshot], lineage: str) -> list[str]:
+    """Return the paths that the lineage's newest snapshot misses. Without a task, as after `down`, nothing else records them."""
+    own = [snapshot for snapshot in snapshots if snapshot.lineage == lineage]
+    return parse_missed_paths(own[-1].tags) if own else []
 
 
 def describe_incomplete_snapshot(snapshot: BackupSnapshot) -> str:

@@ -22,6 +22,7 @@ from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.peers.client import PeerClient
 from worker.storage.backups.missed_paths import (
+    carry_over_missed_paths,
     describe_incomplete_snapshot,
     find_missed_paths,
     restores_with_inner_volumes,
@@ -153,7 +154,7 @@ class BackupOperations:
         tags = format_snapshot_tags(identity, created_at, self.backup_id)
         if self.volumes.has_inner_volumes_label(name):
             tags.append(INNER_VOLUMES_TAG)
-        tags += format_missed_path_tags(await find_missed_paths(self.volumes, name, self.quiescer.find_writers(name)))
+        tags += format_missed_path_tags(await self._find_missed_paths(name, identity.lineage, target))
         if missed := describe_missed_paths(tags):
             yield {"warning": f"the backup of volume {name} {missed}"}
         existing: list[BackupSnapshot] = []
@@ -185,6 +186,11 @@ class BackupOperations:
             async with aclosing(staged.save(self.repository(target), name, tags)) as messages:
                 async for message in messages:
                     yield message
+
+    async def _find_missed_paths(self, name: str, lineage: str, target: Target) -> list[str]:
+        if writers := self.quiescer.find_writers(name):
+            return await find_missed_paths(self.volumes, name, writers)
+        return carry_over_missed_paths(await self.repository(target).list_snapshots(name), lineage)
 
     async def ensure_repository(self, target: Target) -> None:
         """Initialize the repository if it does not exist. Raises ShoalError if this node cannot use it."""
