@@ -184,7 +184,7 @@ def admit_new_service(
 ) -> Service:
     spec = _admit_spec(view, requested, None, caller.current_caller(), planned, origin)
     service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
-    service = with_policy(replace(service, pins_first_slot=should_pin_first_slot(spec)))
+    service = with_policy(replace(service, pins_first_slot=should_pin_first_slot(view, spec)))
     if planned is None:  # the planner counts the tasks of a whole deploy
         check_task_count(view, None, service)
         check_data_store_scale(view, None, service)

@@ -11,6 +11,7 @@ from common.model import Cluster, Node, Service, ServiceSpec, VolumePlacement
 from common.model.shared import Mount
 from common.specs.volume_names import SLOT_TEMPLATE
 from common.specs.volume_placement import has_volume_affinity
+from manager.state.constraints import parse_constraint
 from manager.state.tasks.slots import desired_replicas
 from manager.state.volumes.volume_lineage import describe_candidate_conflict, find_candidate_copies
 from manager.store.base import StoreView
@@ -18,10 +19,35 @@ from manager.store.base import StoreView
 FIRST_SLOT = 1
 
 
-def should_pin_first_slot(spec: ServiceSpec) -> bool:
+def should_pin_first_slot(view: StoreView, spec: ServiceSpec) -> bool:
     """Decide `Service.pins_first_slot` for a new service."""
     is_single = spec.mode.replicated is not None and desired_replicas(spec.mode) == 1
-    return is_single and not runtime_policy(spec.labels).retains_data
+    if not is_single or runtime_policy(spec.labels).retains_data:
+        return False
+
+    container = spec.task_template.container_spec
+    names = (mount.source for mount in (container.mounts if container else ()) if has_volume_affinity(spec.mode, mount))
+    return not any(_is_constrained_away_from(view, spec, name) for name in names)
+
+
+def _is_constrained_away_from(view: StoreView, spec: ServiceSpec, name: str) -> bool:
+    """Return whether the constraints allow only nodes other than the volume's. In Swarm, each node then has its own of that name."""
+    placement = next(iter(view.find(VolumePlacement, "name", name)), None)
+    if placement is None:
+        locations = [_find_allowed_nodes(view, other.spec) for other in view.find(Service, "volume", name)]
+    elif placement.spec.is_default and view.get(Node, placement.primary):
+        locations = [{placement.primary}]
+    else:
+        return False
+
+    allowed = _find_allowed_nodes(view, spec)
+    return bool(allowed) and any(nodes and allowed.isdisjoint(nodes) for nodes in locations)
+
+
+def _find_allowed_nodes(view: StoreView, spec: ServiceSpec) -> set[str]:
+    placement = spec.task_template.placement
+    constraints = [parse_constraint(text) for text in (placement.constraints if placement else ())]
+    return {node.id for node in view.all(Node) if all(constraint.allows(node) for constraint in constraints)}
 
 
 def may_pin_first_slot(service: Service) -> bool:

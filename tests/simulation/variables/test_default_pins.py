@@ -1,5 +1,7 @@
 """Tests that a Swarm service that is created with one replica stays with its volume."""
 
+import json
+
 import pytest
 from msgspec.structs import replace
 
@@ -21,10 +23,10 @@ def create(laptop: Checkout, options: str = "", mount: str = MOUNT) -> None:
     laptop.cluster.wait(SETTLE_TIME)
 
 
-def find_nodes(laptop: Checkout) -> dict[int, str]:
+def find_nodes(laptop: Checkout, name: str = "db") -> dict[int, str]:
     """Return the ready node on which each slot runs."""
     view = laptop.cluster.world.view
-    tasks = view.find(Task, "service", laptop.service("db")["ID"])
+    tasks = view.find(Task, "service", laptop.service(name)["ID"])
     running = (task for task in tasks if should_task_run(task) and task.status.state is TaskState.RUNNING)
     return {task.slot: task.node_id for task in running if view.get(Node, task.node_id).status.state == "ready"}
 
@@ -180,3 +182,31 @@ def test_down_with_volumes_ends_the_wait_for_a_removed_node(laptop: Checkout) ->
     laptop.cluster.wait(SETTLE_TIME)
     laptop.shoal("up --wait")
     assert find_nodes(laptop).keys() == {1}
+
+
+def test_services_that_are_constrained_to_different_nodes_keep_their_own_volumes(laptop: Checkout) -> None:
+    nodes = dict(zip(("db", "other"), laptop.cluster.nodes, strict=False))
+
+    def create_on_its_node(key: str) -> None:
+        options = f"--mount {MOUNT} --constraint node.id=={nodes[key]}"
+        laptop.shoal(f"service create -d --name shop_{key} {options} db")
+
+    def check_and_remove() -> None:
+        laptop.cluster.wait(SETTLE_TIME)
+        assert {key: find_nodes(laptop, key).get(1) for key in nodes} == nodes
+        assert find_volume_placement(laptop.cluster.world.view, "shop_data").primary == nodes["db"]
+        laptop.shoal("service rm shop_db shop_other")
+        laptop.cluster.wait(SETTLE_TIME)
+
+    services = {
+        key: {"image": "db", "volumes": ["data:/data"], "deploy": {"placement": {"constraints": [f"node.id=={node}"]}}}
+        for key, node in nodes.items()
+    }
+    (laptop.directory / "stack.yaml").write_text(json.dumps({"services": services, "volumes": {"data": {}}}))
+    laptop.shoal("stack deploy -c stack.yaml shop")
+    check_and_remove()
+
+    for key in ("other", "db"):  # Docker's client creates them in any order
+        create_on_its_node(key)
+        laptop.cluster.wait(SETTLE_TIME)
+    check_and_remove()
