@@ -23,6 +23,7 @@ from manager.scheduling.scheduler.usage import compute_node_load
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.images.standby import lacks_standby_image
 from manager.state.lookup import node_name, summarize_names
+from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
 from manager.state.volumes.group_locations import find_socket_group_volumes
 from manager.state.volumes.idle_readers import find_failover_users
@@ -33,6 +34,8 @@ from manager.state.volumes.volumes import (
     find_volume_placement,
     is_node_ready,
     services_pinned_to_volume,
+    task_follows_volume,
+    task_mounts_volume,
 )
 from manager.store.base import StoreView
 
@@ -242,7 +245,7 @@ def _is_drained(view: StoreView, node_id: str) -> bool:
 
 def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether the node has room for the volume and, if it is anonymous, for the task that will be pinned to it."""
-    if not has_free_space(placement, node):
+    if not has_free_space(placement, node) or _has_replica_with_own_volume(view, placement, node):
         return False
     owner = placement.owner
     if owner is None:
@@ -257,6 +260,18 @@ def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> boo
     newest = max(tasks, key=lambda task: task.created_at)
     load = compute_node_load(view, node)
     return all(each.accepts_node(load) for each in node_filters_for_task(newest, service.spec.task_template))
+
+
+def _has_replica_with_own_volume(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
+    """Return whether a move would set aside the data of a task that was added to a service whose first slot is pinned."""
+    name = placement.spec.name
+    return any(
+        task.node_id == node.id and should_task_run(task) and not task_follows_volume(view, service, task, name)
+        for service, _ in services_pinned_to_volume(view, name)
+        if service.pins_first_slot
+        for task in view.find(Task, "service", service.id)
+        if task_mounts_volume(view, task, name)
+    )
 
 
 def _shared_destinations(view: StoreView, placement: VolumePlacement) -> list[Node]:

@@ -210,3 +210,19 @@ def test_services_that_are_constrained_to_different_nodes_keep_their_own_volumes
         create_on_its_node(key)
         laptop.cluster.wait(SETTLE_TIME)
     check_and_remove()
+
+
+@pytest.mark.parametrize("replicas", [2, 3])
+def test_drain_does_not_replace_the_volume_of_an_added_replica(laptop: Checkout, replicas: int) -> None:
+    create(laptop, "--replicas-max-per-node 1")
+    laptop.shoal(f"service scale -d shop_db={replicas}")
+    laptop.cluster.wait(SETTLE_TIME)
+    added = find_nodes(laptop)
+    old = added.pop(1)
+
+    for availability in ("drain", "active"):
+        laptop.shoal(f"node update --availability {availability} {old}")
+        laptop.cluster.wait(SETTLE_TIME)
+    primary = find_volume_placement(laptop.cluster.world.view, "shop_data").primary
+    assert primary not in added.values()
+    assert find_nodes(laptop) == {1: primary, **added}
