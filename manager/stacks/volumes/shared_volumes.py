@@ -14,7 +14,6 @@ from itertools import product
 
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
-from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.model import Node, Service, ServiceSpec, Task
 from common.model.list_index import find_entries
@@ -129,7 +128,7 @@ def _stays_stopped(view: StoreView, service: Service) -> bool:
 
 
 def _find_namesake_writers(view: StoreView, stack: str, key: str, spec: ServiceSpec) -> Iterator[tuple[Mount, Service]]:
-    if not runtime_policy(spec.labels).is_deployed_with_project:
+    if not stack:
         return
     for mount in _mounts(spec):
         if other := _find_namesake_writer(view, stack, key, spec, mount):
