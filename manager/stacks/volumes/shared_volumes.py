@@ -61,8 +61,7 @@ def check_no_second_data_store(view: StoreView, stack: str, services: Mapping[st
         for mount, other in _find_namesake_writers(view, stack, key, spec):
             if mount.source not in deployed:
                 errors.append(_describe_second_writer(view, stack, key, mount, other))
-    if errors:
-        raise DeployRejected(errors)
+    _reject_second_writers(errors)
 
 
 def check_no_second_data_store_starts(view: StoreView, changes: Sequence[Change]) -> None:
@@ -77,7 +76,12 @@ def check_no_second_data_store_starts(view: StoreView, changes: Sequence[Change]
         stack = stack_name_of(service)
         for mount, other in _find_namesake_writers(planned, stack, key, service.spec):
             if is_data_store(service.spec) or not _have_run_together(view, service, other):
-                raise DeployRejected([_describe_second_writer(planned, stack, key, mount, other)])
+                _reject_second_writers([_describe_second_writer(planned, stack, key, mount, other)])
+
+
+def _reject_second_writers(errors: list[ComposeError]) -> None:
+    if errors:
+        raise DeployRejected(errors)
 
 
 def _find_started_services(view: StoreView, changes: Sequence[Change]) -> Iterator[Service]:
