@@ -188,7 +188,7 @@ class WorkerDaemon:
         images = self._images = LocalImageStore(
             settings, events, users_of, layers, snapshots.referenced_layer_chain_ids, above_reserve
         )
-        self._volumes = LocalVolumeStore(settings, events, lambda: membership.identity.blocks_outbound)
+        self._volumes = LocalVolumeStore(settings, events, self._blocks_outbound)
         self._networks = networks = LocalNetworkManager(settings, events, NetworkAttachmentClient(manager, membership))
         self._services = ServiceNetworkProgrammer(networks, membership.data_path_address)
         web_log = Path(settings.web_log) if settings.web_log else None
@@ -209,7 +209,7 @@ class WorkerDaemon:
             self._domain_relay.accept,
         )
         self._containers = ContainerManager(
-            settings, events, runtime, images, self._volumes, networks, index, user_namespace
+            settings, events, runtime, images, self._volumes, networks, index, user_namespace, self._blocks_outbound
         )
         self._volume_remover = VolumeRemover(self._volumes, self._node_id)
         self._execs = ExecManager(runtime, events)
@@ -284,6 +284,9 @@ class WorkerDaemon:
             *find_local_address_shortages(self._networks.list()),
             *self._networks.firewall_watcher.list_findings(),
         ]
+
+    def _blocks_outbound(self) -> bool:
+        return self._membership.identity.blocks_outbound
 
     def _node_id(self) -> str:
         return self._membership.node_id

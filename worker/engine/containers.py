@@ -6,7 +6,7 @@ This is a facade without HTTP: each method delegates to the module that implemen
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -60,6 +60,7 @@ class ContainerManager:
         networks: LocalNetworkManager,
         index: ContainerIndex,
         user_namespace: UserNamespace,
+        blocks_outbound: Callable[[], bool],
     ) -> None:
         self._starts_allowed = asyncio.Event()
         self._starts_allowed.set()
@@ -76,6 +77,7 @@ class ContainerManager:
             BackgroundTasks(),
             user_namespace,
             self.log_archive,
+            blocks_outbound,
         )
 
     async def recover_containers(self) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from common.settings import DaemonSettings
@@ -32,6 +32,7 @@ class ContainerDeps:
     background: BackgroundTasks
     user_namespace: UserNamespace
     log_archive: TaskLogArchive
+    blocks_outbound: Callable[[], bool]  # in a recovery rehearsal
 
     def publish_event(self, container: Container, action: str, attributes: Mapping[str, str] | None = None) -> None:
         self.events.publish("container", action, container.id, {**container.event_attributes, **(attributes or {})})

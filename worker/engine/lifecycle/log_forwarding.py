@@ -51,11 +51,12 @@ class LogCursor(msgspec.Struct, frozen=True):
         return LogCursor(last, sum(line.nanos == last for line in lines) + (self.count if last == self.nanos else 0))
 
 
-def should_forward_logs(container: Container) -> bool:
-    return container.host_config.log_config.type in LOG_DRIVERS
+def should_forward_logs(deps: ContainerDeps, container: Container) -> bool:
+    """A rehearsal keeps only the local log, because the daemon connects from outside the containers' firewall."""
+    return container.host_config.log_config.type in LOG_DRIVERS and not deps.blocks_outbound()
 
 
-async def check_log_server(container: Container) -> None:
+async def check_log_server(deps: ContainerDeps, container: Container) -> None:
     """Check that the log server of a standalone container is reachable, as Docker does at a start. Raises Unavailable.
 
     A task starts in any case, and its status reports the server.
@@ -68,7 +69,7 @@ async def check_log_server(container: Container) -> None:
         "t",
         "true",
     )
-    if not should_forward_logs(container) or not blocking:
+    if not should_forward_logs(deps, container) or not blocking:
         return
     driver = _create_driver(container)
     try:

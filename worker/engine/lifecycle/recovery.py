@@ -101,7 +101,7 @@ async def _reconcile_stopped(deps: ContainerDeps, container: Container) -> None:
     """Clean up an interrupted start or exit of a stopped container, then apply its restart policy and `--rm`."""
     await release_run_resources(deps, container.id, container.record)
     forget_freezes(container)
-    if log_forwarding.should_forward_logs(container):
+    if log_forwarding.should_forward_logs(deps, container):
         deps.background.spawn(f"forward logs of {container.name}", log_forwarding.forward_logs(deps, container))
     if container.running:  # the host rebooted, or a full disk kept the exit from being saved
         container.set_state(

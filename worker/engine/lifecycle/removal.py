@@ -61,7 +61,7 @@ async def _remove_if_stopped(deps: ContainerDeps, container: Container, *, volum
         container.state = container.state_with(status="removing")
         container.removed_with_volumes = volumes
         try:
-            if log_forwarding.should_forward_logs(container):
+            if log_forwarding.should_forward_logs(deps, container):
                 await log_forwarding.flush_logs(container)
             await deps.store.wait_for_saved_states()
             await run_in_thread_shielded(partial(deps.store.mark_removing, container.id, volumes=volumes))

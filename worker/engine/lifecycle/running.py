@@ -100,7 +100,7 @@ async def _start_run(deps: ContainerDeps, container: Container, *, restart_count
     container.set_state(starting=True)
     try:
         await deps.store.wait_for_saved_states()
-        await log_forwarding.check_log_server(container)
+        await log_forwarding.check_log_server(deps, container)
         pid = await create_runtime_container(deps, container)
         apply_low_nofile_limit(pid, container.host_config.ulimits)
         await container.attach_waiters.attach_all(deps.runtime, container.id)
@@ -135,7 +135,7 @@ async def _roll_back_start(deps: ContainerDeps, container: Container, error: Bas
 def watch_running_container(deps: ContainerDeps, container: Container) -> None:
     container.active = True
     deps.background.spawn(f"wait for exit of {container.name}", _watch_exit(deps, container))
-    if log_forwarding.should_forward_logs(container):
+    if log_forwarding.should_forward_logs(deps, container):
         deps.background.spawn(f"forward logs of {container.name}", log_forwarding.forward_logs(deps, container))
     if container.state.health is not None:
         deps.background.spawn(f"check health of {container.name}", watch_health(deps, container))
