@@ -95,6 +95,7 @@ class BackupOperations:
     _: KW_ONLY
     recovered_backup_id: Callable[[], str] = lambda: ""
     is_rehearsal: Callable[[], bool] = lambda: False
+    blocks_outbound: Callable[[], bool] = lambda: False
     backup_hooks: BackupHooks = lambda name: nullcontext(True)
     back_up_from_replica: Callable[[str, Target, Sequence[str]], ProgressMessages] | None = None
     on_change: Callable[[], None] = lambda: None

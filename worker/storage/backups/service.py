@@ -51,6 +51,7 @@ class BackupService:
             lambda: membership.identity.cluster_id or node(),
             recovered_backup_id=lambda: membership.identity.backup_id,
             is_rehearsal=lambda: membership.identity.is_rehearsal,
+            blocks_outbound=lambda: membership.identity.blocks_outbound,
             backup_hooks=replicator.with_backup_hooks,
             back_up_from_replica=ReplicaBackupClient(replicator, peers).back_up,
             on_change=replicator.changed.set,

@@ -90,11 +90,14 @@ class ClusterRecovery:
 
     def _require_same_mode(self, request: RecoverRequest) -> None:
         if request.rehearse != self.backups.is_rehearsal():
-            mode = "without" if request.rehearse else "with"
-            raise Conflict(
-                f"the cluster was already recovered on this node {mode} --rehearse, which cannot be changed: use another "
-                "machine"
-            )
+            mode = "without --rehearse" if request.rehearse else "with --rehearse"
+        elif request.blocks_outbound != self.backups.blocks_outbound():
+            mode = "without --allow-outbound" if request.allow_outbound else "with --allow-outbound"
+        else:
+            return
+        raise Conflict(
+            f"the cluster was already recovered on this node {mode}, which cannot be changed: use another machine"
+        )
 
     def _is_restored(self, name: str, source: VolumeSource, journal: RecoveryJournal) -> bool:
         """Return whether an earlier attempt restored the volume. Raises Conflict if another volume has its name."""
