@@ -8,6 +8,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.backup_keys import parse_backup_key
 from common.errors import Conflict, NotFound
 from common.masking import mask_credentials
 from common.model import BackupTarget, Cluster, ClusterBackupStatus, Node, Target, VolumePlacement
@@ -99,7 +100,9 @@ class BackupTargetsApi(Endpoints):
             current = _require_target(view, target.name)
             is_unchanged = target.repository == current.spec.repository  # it may list removed nodes
             resolved = target if is_unchanged else resolve_backup_target_nodes(view, target)
-            updated = seal_backup_target(vault, resolved, current.id, unseal_backup_key(vault, current).passphrase)
+            passphrase = unseal_backup_key(vault, current).passphrase
+            _check_same_passphrase(target, passphrase)
+            updated = seal_backup_target(vault, resolved, current.id, passphrase)
             check_repository_change(view, current, updated.spec)
             updated = replace(current, spec=updated.spec, sealed=updated.sealed, has_passphrase=updated.has_passphrase)
             changes = [PutObject(updated)]
@@ -184,6 +187,17 @@ def _require_target(view: StoreView, name: str) -> BackupTarget:
             f"backup target {name!r} not found: list targets with `shoal volume target ls`", ("target", name)
         )
     return target
+
+
+def _check_same_passphrase(target: Target, stored: str) -> None:
+    """Raise Conflict if the key has another passphrase. Opening the repository verifies only its password."""
+    if stored and parse_backup_key(target.key).passphrase not in ("", stored):
+        raise Conflict(
+            f"backup target {target.name} was not changed: the key may be outdated or incomplete, because its part after "
+            f"`:cluster:` differs from the current one. Store the output of `shoal volume target key {target.name}`, and "
+            "pass that, or only the password",
+            field="Key",
+        )
 
 
 def _remove_default_plan(view: StoreView, target: str) -> Sequence[Change]:

@@ -129,12 +129,27 @@ async def test_schedule_uses_the_key_of_its_target_unless_it_has_its_own_passphr
 
     await manager.post(f"{BACKUP_SCHEDULE_PATH}/update", {"Passphrase": "mine"})
     assert (await manager.post(BACKUP_SCHEDULE_PATH, DAILY))["HasPassphrase"]
-    await manager.call("PUT", TARGETS_PATH, OFFSITE | {"key": "password:cluster:changed"})
+    await manager.call("PUT", TARGETS_PATH, OFFSITE | {"key": "changed:cluster:hush"})
     assert read_passphrase(manager) == "mine"
 
 
-@pytest.mark.parametrize(("given", "key"), [("new", "new:cluster:hush"), ("new:cluster:other", "new:cluster:other")])
-async def test_updated_key_recovers_the_next_backup(manager: Api, given: str, key: str) -> None:
+@pytest.mark.parametrize("given", ["new", "new:cluster:hush"])
+async def test_updated_key_recovers_the_next_backup(manager: Api, given: str) -> None:
     await manager.post(TARGETS_PATH, OFFSITE)
     await manager.call("PUT", TARGETS_PATH, OFFSITE | {"key": given})
+    assert (await read_key(manager), read_passphrase(manager)) == ("new:cluster:hush", "hush")
+
+
+async def test_outdated_or_truncated_key_does_not_replace_the_passphrase(manager: Api) -> None:
+    await manager.post(TARGETS_PATH, OFFSITE)
+    key = (await manager.post(BACKUP_SCHEDULE_PATH, DAILY | {"NewKey": True}))["Key"]
+    for given in (KEY, key[:-1]):
+        status, message = await manager.expect_error("PUT", TARGETS_PATH, OFFSITE | {"key": given})
+        assert (status, "`shoal volume target key offsite`" in message) == (409, True)
     assert (await read_key(manager), read_passphrase(manager)) == (key, parse_backup_key(key).passphrase)
+
+
+async def test_update_completes_a_key_that_is_only_a_password(manager: Api) -> None:
+    await manager.post(TARGETS_PATH, OFFSITE | {"key": "password"})
+    await manager.call("PUT", TARGETS_PATH, OFFSITE)
+    assert await read_key(manager) == KEY
