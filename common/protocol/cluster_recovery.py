@@ -62,6 +62,7 @@ class SaveBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Requests a snapshot of the unencrypted cluster `backup` and of the registry `blobs` (sizes by digest).
 
     `target` is None for a target that only the daemon knows. Retention applies to the snapshots of the same `series` and `branch`.
+    If the schedule `is_default`, no user has asked for its retention, so a server that refuses deletions is no error.
     """
 
     schedule: BackupSchedule
@@ -71,6 +72,7 @@ class SaveBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
     backup: bytes
     blobs: dict[str, int]
     branch: BackupBranch | None = None
+    is_default: bool = False
 
 
 class SaveBackupResponse(msgspec.Struct, frozen=True, kw_only=True):

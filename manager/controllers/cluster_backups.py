@@ -85,6 +85,7 @@ class ClusterBackupController(Controller):
             branch=cluster.backup_branches[-1] if cluster.backup_branches else None,
             backup=data,
             blobs=await asyncio.to_thread(needed_blob_sizes, view),
+            is_default=plan.is_default,
         )
 
     async def _record_status(self, id: str, edit: Callable[[ClusterBackupStatus], ClusterBackupStatus]) -> None:

@@ -20,6 +20,9 @@ from manager.state.backups.backup_targets import find_backup_target, unseal_back
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 
+# It outlasts usual volume policies. Like them, it retains the end of each period, so the days of their backups match.
+DEFAULT_PLAN_RETENTION = {"daily": 60, "weekly": 26, "monthly": 60}
+
 
 def needs_backup_plan(cluster: Cluster) -> bool:
     return cluster.backup_plan is None and not (cluster.declines_backups or cluster.is_rehearsal)
@@ -31,7 +34,7 @@ def list_off_site_targets(view: StoreView) -> list[BackupTarget]:
 
 
 def build_default_schedule(target: str) -> BackupSchedule:
-    """Return a daily schedule. It deletes nothing, so it works with an append-only server and outlasts every volume backup."""
+    """Return the schedule that `backup-schedule set` creates without flags, which is daily and deletes nothing."""
     return parse_schedule_options(target, DEFAULT_BACKUP_INTERVAL, [])
 
 
@@ -47,7 +50,7 @@ def build_default_plan(
     if not (is_first and passphrase and needs_backup_plan(cluster)):
         return None
     return ClusterBackupPlan(
-        schedule=build_default_schedule(target.spec.name),
+        schedule=replace(build_default_schedule(target.spec.name), keep={**DEFAULT_PLAN_RETENTION}),
         passphrase=vault.seal(CLUSTER_BACKUP_PASSPHRASE_CONTEXT, passphrase),
         since=view.now,
         requests=1,

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from common.aio.duties import attempt_duty, watch_progress
-from common.errors import Conflict, ShoalError
+from common.errors import Conflict, Forbidden, ShoalError
 from common.fs.durable import write_file_atomically
 from common.model import Target
 from common.model.duty import Duty
@@ -63,7 +63,7 @@ class ClusterBackupWriter:
         finally:
             await remove_tree(directory)
         if not warning:  # otherwise, an older backup may have the only copy of an image
-            warning = await self._apply_retention(repository, series_tag, request.schedule.keep)
+            warning = await self._apply_retention(repository, series_tag, request)
         return SaveBackupResponse(snapshot_id=snapshot_id, warning=warning)
 
     async def _link_blobs(self, sizes: Mapping[str, int], directory: Path) -> str:
@@ -88,8 +88,9 @@ class ClusterBackupWriter:
                 snapshot_id = message.get("aux", {}).get("ID", snapshot_id)
         return snapshot_id
 
-    async def _apply_retention(self, repository: BackupRepository, series_tag: str, keep: Mapping[str, int]) -> str:
+    async def _apply_retention(self, repository: BackupRepository, series_tag: str, request: SaveBackupRequest) -> str:
         """Forget expired backups, and prune once a day. Return an error message, or ""."""
+        keep = request.schedule.keep
         try:
             await retry_while_repo_locked(partial(repository.forget_expired, CLUSTER_SNAPSHOT_NAME, series_tag, keep))
             if keep and time.monotonic() >= self._next_prune_time:
@@ -98,6 +99,8 @@ class ClusterBackupWriter:
         except Conflict:
             pass  # a long operation holds the lock, so the next backup tries again
         except ShoalError as error:
+            if request.is_default and isinstance(error, Forbidden):
+                return ""
             return f"expired backups could not be removed: {error.message}"
         return ""
 

@@ -61,7 +61,8 @@ async def test_first_off_site_target_schedules_daily_backups(manager: Api) -> No
     assert "every day" in await manager.post(TARGETS_PATH, OFFSITE)
     assert await manager.post(TARGETS_PATH, OFFSITE | {"name": "second"}) == ""
     response = await manager.get(BACKUP_SCHEDULE_PATH)
-    assert msgspec.convert(response["Schedule"], BackupSchedule) == BackupSchedule(to="offsite", every=DAY)
+    schedule = BackupSchedule(to="offsite", every=DAY, keep={"daily": 60, "weekly": 26, "monthly": 60})
+    assert msgspec.convert(response["Schedule"], BackupSchedule) == schedule
     assert (read_passphrase(manager), response["HasPassphrase"], await read_key(manager)) == ("hush", False, KEY)
     assert await list_remedies(manager) == []
 
