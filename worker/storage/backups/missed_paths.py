@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
+from common.compose.names import STACK_LABEL
 from common.specs.inner_volumes import describe_missed_paths, find_outer_mount, parse_missed_paths
-from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL, Container
+from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL
 from worker.storage.backups.snapshots import INNER_VOLUMES_TAG, BackupSnapshot
 from worker.volumes.content import has_only_directories
@@ -54,14 +55,31 @@ def describe_incomplete_snapshot(snapshot: BackupSnapshot) -> str:
     return missed and f"snapshot {snapshot.id[:8]} of volume {snapshot.volume} {missed}"
 
 
-def restores_with_inner_volumes(volumes: LocalVolumeStore, snapshot: BackupSnapshot, name: str) -> bool:
+def restores_with_inner_volumes(
+    volumes: LocalVolumeStore, snapshot: BackupSnapshot, name: str, find_writers: Callable[[str], Sequence[Container]]
+) -> bool:
     """Return whether the volume `name` includes inner volumes once the snapshot is restored into it.
 
-    A volume that did so continues to, unless that would hide an anonymous volume which may have what the snapshot misses.
+    A volume that did so continues to, unless that would hide its service's anonymous volume, which may have what the snapshot misses.
     """
     if INNER_VOLUMES_TAG in snapshot.tags:
         return True
-    missed = parse_missed_paths(snapshot.tags)
-    if any((volume.labels or {}).get(MOUNT_PATH_LABEL) in missed for volume in volumes.list()):
-        return False
+    if name in volumes.names():
+        own_paths = _list_anonymous_paths(volumes, name, find_writers(name))
+        if not own_paths.isdisjoint(parse_missed_paths(snapshot.tags)):
+            return False
     return volumes.includes_inner_volumes(name)
+
+
+def _list_anonymous_paths(volumes: LocalVolumeStore, name: str, writers: Sequence[Container]) -> set[str]:
+    """Return the paths of the anonymous volumes of the volume's services or, if it has no tasks, of its stack."""
+    label = SERVICE_NAME_LABEL
+    owners = {writer.labels[label] for writer in writers if label in writer.labels}
+    if not owners:
+        label = STACK_LABEL
+        owners = {(volumes.get(name).labels or {}).get(label, "")}
+
+    label_sets = (volume.labels or {} for volume in volumes.list())
+    return {
+        labels[MOUNT_PATH_LABEL] for labels in label_sets if MOUNT_PATH_LABEL in labels and labels.get(label) in owners
+    }

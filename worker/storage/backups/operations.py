@@ -419,7 +419,7 @@ class BackupOperations:
             labels, lineage, epoch = {FIRST_CREATED: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}, "", 0
         if operation:
             labels[RESTORE_ID_LABEL] = operation
-        if restores_with_inner_volumes(self.volumes, snapshot, to):
+        if restores_with_inner_volumes(self.volumes, snapshot, to, self.quiescer.find_writers):
             labels[INNER_VOLUMES_LABEL] = ""
         if warning := describe_incomplete_snapshot(snapshot):
             yield {"warning": warning}
