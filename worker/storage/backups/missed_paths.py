@@ -8,17 +8,17 @@ from collections.abc import Callable, Iterator, Sequence
 
 from common.compose.names import STACK_LABEL
 from common.specs.inner_volumes import describe_missed_paths, find_outer_mount, parse_missed_paths
-from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
+from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, Container
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL
 from worker.storage.backups.snapshots import INNER_VOLUMES_TAG, BackupSnapshot
 from worker.volumes.content import has_only_directories
 from worker.volumes.local import LocalVolumeStore
 
 
-async def find_missed_paths(volumes: LocalVolumeStore, name: str, writers: Sequence[Container]) -> list[str]:
+async def find_missed_paths(volumes: LocalVolumeStore, name: str, tasks: Sequence[Container]) -> list[str]:
     """Return the paths at which the volume's tasks have files in a volume that only their image declares."""
     directories = {}
-    for container in _select_current_tasks(writers):
+    for container in _select_current_tasks(tasks):
         for point in container.record.mounts:
             is_anonymous = point.anonymous or MOUNT_PATH_LABEL in point.labels
             outer = find_outer_mount(container.host_config.mounts, point.destination) if is_anonymous else None
@@ -36,8 +36,7 @@ def _select_current_tasks(writers: Sequence[Container]) -> Iterator[Container]:
     """Yield each service's running tasks, or else its last one."""
     by_service = defaultdict[str, list[Container]](list)
     for writer in sorted(writers, key=lambda writer: writer.record.created):
-        if TASK_LABEL in writer.labels:
-            by_service[writer.labels.get(SERVICE_LABEL, "")].append(writer)
+        by_service[writer.labels.get(SERVICE_LABEL, "")].append(writer)
 
     for tasks in by_service.values():
         yield from [task for task in tasks if task.running] or tasks[-1:]

@@ -18,6 +18,7 @@ from common.model.cluster_backups import REHEARSAL_IS_READ_ONLY
 from common.protocol.backup_api import RESTORED_STATUS
 from common.settings import DaemonSettings
 from common.specs.inner_volumes import describe_missed_paths, format_missed_path_tags
+from worker.engine.container.container import TASK_LABEL
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.peers.client import PeerClient
@@ -189,8 +190,8 @@ class BackupOperations:
                     yield message
 
     async def _find_missed_paths(self, name: str, lineage: str, target: Target) -> list[str]:
-        if writers := self.quiescer.find_writers(name):
-            return await find_missed_paths(self.volumes, name, writers)
+        if tasks := [writer for writer in self.quiescer.find_writers(name) if TASK_LABEL in writer.labels]:
+            return await find_missed_paths(self.volumes, name, tasks)
         return carry_over_missed_paths(await self.repository(target).list_snapshots(name), lineage)
 
     async def ensure_repository(self, target: Target) -> None:

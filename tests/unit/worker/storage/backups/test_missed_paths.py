@@ -81,4 +81,7 @@ async def test_volume_without_tasks_misses_what_its_last_backup_missed(
     time = datetime(2026, 1, 1, tzinfo=UTC)
     last = BackupSnapshot(id="a", volume="data", node="n", time=time, tags=["misses-/pg/data"], lineage=lineage)
     tasks = [task("db", 1, is_running=True)] if has_task else []
-    assert await is_backup_incomplete(tmp_path, volumes, tasks, last) == (is_same_lineage and not has_task)
+    standalone = Mock(labels={})
+    assert await is_backup_incomplete(tmp_path, volumes, [*tasks, standalone], last) == (
+        is_same_lineage and not has_task
+    )
