@@ -100,7 +100,7 @@ def _print_new_key(response: BackupScheduleResponse) -> None:
         )
     echo(
         "Store this key outside the cluster. Only it recovers the cluster from new backups. Older cluster backups"
-        " still need the key or passphrase that they were made with.",
+        " still need the key or passphrase that they were made with, and anyone who has it can still read them.",
         err=True,
     )
     print(response.key, flush=True)

@@ -119,7 +119,7 @@ async def test_restore_check_detects_corrupt_data_and_leaves_no_files(node: Node
     assert [await node.back_up()] == await check()
     pack = max(Path(node.target.repository).glob("data/*/*"), key=lambda file: file.stat().st_size)
     pack.write_bytes(bytes(pack.stat().st_size))
-    with pytest.raises(ShoalError, match="1 of 1 backups could not be restored"):
+    with pytest.raises(ShoalError, match="1 of 1 backups failed the check"):
         await check()
     assert os.listdir(node.directory.parents[1]) == ["data"]
 

@@ -68,7 +68,7 @@ async def check_snapshots_restore(
         except ShoalError as error:
             failures.append(f"\n  {snapshot.volume}, snapshot {snapshot.id[:8]}: {error.message}")
     if failures:
-        raise ShoalError(f"{len(failures)} of {len(snapshots)} backups could not be restored:{''.join(failures)}")
+        raise ShoalError(f"{len(failures)} of {len(snapshots)} backups failed the check:{''.join(failures)}")
     yield {"aux": {"Restored": [snapshot.id for snapshot in snapshots]}}
 
 
@@ -100,4 +100,4 @@ async def _check_snapshot(
         f"({content}, taken at {format_snapshot_time(snapshot)})"
     }
     if missed := describe_missed_paths(snapshot.tags):
-        raise ShoalError(f"the backup {missed}")
+        raise ShoalError(f"the backup was restored, but {missed}")

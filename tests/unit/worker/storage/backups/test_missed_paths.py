@@ -3,10 +3,11 @@
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
+from common.errors import ShoalError
 from common.model import Target
 from common.model.shared import Mount
 from common.settings import DaemonSettings
@@ -14,6 +15,7 @@ from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
 from worker.host.events import EventBus
 from worker.storage.backups import operations
 from worker.storage.backups.operations import BackupOperations
+from worker.storage.backups.restore_check import check_snapshots_restore
 from worker.storage.backups.snapshots import BackupSnapshot
 from worker.volumes.local import LocalVolumeStore
 
@@ -85,3 +87,13 @@ async def test_volume_without_tasks_misses_what_its_last_backup_missed(
     assert await is_backup_incomplete(tmp_path, volumes, [*tasks, standalone], last) == (
         is_same_lineage and not has_task
     )
+
+
+async def test_check_reports_that_an_incomplete_backup_was_restored(tmp_path: Path) -> None:
+    time = datetime(2026, 1, 1, tzinfo=UTC)
+    snapshot = BackupSnapshot(id="a", volume="data", node="n", time=time, tags=["misses-/pg/data"])
+    repository = MagicMock(restore_size=AsyncMock(return_value=0))
+    repository.extract.return_value.aclose = AsyncMock()
+    with pytest.raises(ShoalError, match=r"(?s)1 of 1 backups failed the check.*was restored, but is incomplete"):
+        async for _ in check_snapshots_restore(repository, [snapshot], tmp_path, use_reserve=True):
+            pass
