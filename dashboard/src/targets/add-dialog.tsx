@@ -4,11 +4,11 @@ import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { TextField } from "../ui/field";
 import { Form } from "../ui/form";
-import { addTarget, formatAddCommand } from "./requests";
+import { type AddedTarget, addTarget, formatAddCommand } from "./requests";
 import { setKeyUnsaved, targetsWithUnsavedKey } from "./unsaved-keys";
 
 interface Props {
-  onAdded: (warnings: string[]) => Promise<void>;
+  onAdded: (added: AddedTarget) => Promise<void>;
   onClose: () => void;
 }
 

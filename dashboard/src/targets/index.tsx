@@ -8,7 +8,7 @@ import { PageHeader } from "../ui/page-header";
 import { AddTargetDialog } from "./add-dialog";
 import { ClusterBackups } from "./cluster-backups";
 import { KeyDialog } from "./key-dialog";
-import { TARGETS_PATH } from "./requests";
+import { type AddedTarget, TARGETS_PATH } from "./requests";
 import { type ListedTarget, TargetTable } from "./table";
 import "./targets.css";
 import { targetsWithUnsavedKey } from "./unsaved-keys";
@@ -30,7 +30,7 @@ function listSchedulableTargets(targets: ListedTarget[]): string[] {
 export default function Targets() {
   const [targets, error, reload] = useFetch<ListedTarget[]>(TARGETS_PATH);
   const [isAdding, setAdding] = useState(false);
-  const [warnings, setWarnings] = useState<string[]>([]);
+  const [added, setAdded] = useState<AddedTarget>();
   const [revealing, setRevealing] = useState("");
   const [verifying, setVerifying] = useState("");
   const canAdd = canCall(`POST ${TARGETS_PATH}`);
@@ -40,8 +40,8 @@ export default function Targets() {
   // A request from before a reload may still add its target.
   usePolling(reload, POLL_INTERVAL_MS, canAdd && unsaved.some((name) => !names.includes(name)));
 
-  const finishAdding = async (newWarnings: string[]): Promise<void> => {
-    setWarnings(newWarnings);
+  const finishAdding = async (result: AddedTarget): Promise<void> => {
+    setAdded(result);
     await reload();
     setAdding(false);
   };
@@ -57,11 +57,12 @@ export default function Targets() {
       {isAdding && <AddTargetDialog onAdded={finishAdding} onClose={() => setAdding(false)} />}
       {!isAdding && keyTarget && <KeyDialog key={keyTarget} name={keyTarget} onClose={() => setRevealing("")} />}
       {verifying && <VerifyDialog name={verifying} onClose={() => setVerifying("")} />}
-      {warnings.map((warning) => (
+      {added?.warnings.map((warning) => (
         <Notice key={warning} tone="warn">
           {warning}
         </Notice>
       ))}
+      {added?.note && <Notice tone="off">{added.note}</Notice>}
       {error && <EmptyState title="Failed to load backup targets">{error}</EmptyState>}
       {!error && !targets && <Loading />}
       {targets && <TargetTable targets={targets} onShowKey={setRevealing} onVerify={setVerifying} />}

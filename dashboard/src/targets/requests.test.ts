@@ -1,5 +1,10 @@
-import { expect, test } from "vitest";
-import { formatAddCommand } from "./requests";
+import { expect, test, vi } from "vitest";
+import { addTarget, formatAddCommand } from "./requests";
+
+vi.mock("../api", async (importOriginal) => ({
+  ...(await importOriginal<object>()),
+  sendJson: async () => ({ Warning: "", Note: "Secrets have no backup." }),
+}));
 
 const TARGET = { name: "nas", repository: "/mnt/my backups", credentials: "", key: "" };
 
@@ -15,3 +20,7 @@ test.each(["rest:https://me:hu/sh@nas/", "rclone::s3,secret_access_key=hush:b"])
     );
   },
 );
+
+test("adding a target returns the note about the cluster's backups", async () => {
+  expect(await addTarget(TARGET)).toEqual({ warnings: [], note: "Secrets have no backup." });
+});

@@ -25,13 +25,18 @@ async function parseCredentials({ repository, credentials }: NewTarget): Promise
   return sendJson<ParsedCredentials>("POST", `${TARGETS_PATH}/credentials`, body);
 }
 
-/** Verifies and stores a target, and returns the server's warnings. */
-export async function addTarget(target: NewTarget): Promise<string[]> {
+export interface AddedTarget {
+  warnings: string[];
+  note: string; // whether the cluster's state is backed up too
+}
+
+/** Verifies and stores a target, and returns the server's messages. */
+export async function addTarget(target: NewTarget): Promise<AddedTarget> {
   const { Env, Warnings } = await blameField("Env", parseCredentials(target));
   const request = { Name: target.name, Repository: target.repository, Env, Key: target.key, Verify: true };
-  const { Warning } = await sendJson<{ Warning: string }>("POST", TARGETS_PATH, request);
-  if (Warning) return [...Warnings, `This node cannot use ${target.name} yet: ${Warning}`];
-  return Warnings;
+  const { Warning, Note } = await sendJson<{ Warning: string; Note?: string }>("POST", TARGETS_PATH, request);
+  const warnings = Warning ? [...Warnings, `This node cannot use ${target.name} yet: ${Warning}`] : Warnings;
+  return { warnings, note: Note ?? "" };
 }
 
 export async function fetchKey(Name: string): Promise<string> {
