@@ -33,6 +33,7 @@ from manager.state.volumes.volumes import (
     find_stable_version_volumes,
     find_volume_placement,
     is_node_ready,
+    service_writes_volume,
     services_pinned_to_volume,
     task_follows_volume,
     task_mounts_volume,
@@ -245,7 +246,9 @@ def _is_drained(view: StoreView, node_id: str) -> bool:
 
 def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether the node has room for the volume and, if it is anonymous, for the task that will be pinned to it."""
-    if not has_free_space(placement, node) or _has_replica_with_own_volume(view, placement, node):
+    if not has_free_space(placement, node):
+        return False
+    if _has_replica_with_own_volume(view, placement, node) or _has_unpinned_writer(view, placement, node):
         return False
     owner = placement.owner
     if owner is None:
@@ -271,6 +274,21 @@ def _has_replica_with_own_volume(view: StoreView, placement: VolumePlacement, no
         if service.pins_first_slot
         for task in view.find(Task, "service", service.id)
         if task_mounts_volume(view, task, name)
+    )
+
+
+def _has_unpinned_writer(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
+    """Return whether a move would set aside the data of another Swarm service, which has its own volume of that name on the node."""
+    if not placement.spec.is_default:
+        return False
+
+    name = placement.spec.name
+    pinned = {service.id for service, _ in services_pinned_to_volume(view, name)}
+    return any(
+        task.node_id == node.id and task_mounts_volume(view, task, name)
+        for service in view.find(Service, "volume", name)
+        if service.id not in pinned and service_writes_volume(service, name)
+        for task in view.find(Task, "service", service.id)
     )
 
 

@@ -125,6 +125,11 @@ def service_mounts_volume(service: Service, name: str) -> bool:
     return any(mount.type == "volume" for mount in _matching_mounts(service.spec.task_template, name))
 
 
+def service_writes_volume(service: Service, name: str) -> bool:
+    mounts = _matching_mounts(service.spec.task_template, name)
+    return any(has_volume_affinity(service.spec.mode, mount) and not mount.read_only for mount in mounts)
+
+
 def _matching_mounts(spec: TaskSpec, name: str) -> list[Mount]:
     """Return the mounts through which a task in some slot uses the volume."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()

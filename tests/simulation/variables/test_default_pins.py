@@ -226,3 +226,15 @@ def test_drain_does_not_replace_the_volume_of_an_added_replica(laptop: Checkout,
     primary = find_volume_placement(laptop.cluster.world.view, "shop_data").primary
     assert primary not in added.values()
     assert find_nodes(laptop) == {1: primary, **added}
+
+
+def test_drain_does_not_replace_the_volume_of_a_constrained_service(laptop: Checkout) -> None:
+    create(laptop)
+    old = find_nodes(laptop)[1]
+    for node in set(laptop.cluster.nodes) - {old}:
+        laptop.shoal(f"service create -d --name shop_{node} --mount {MOUNT} --constraint node.id=={node} db")
+    laptop.cluster.wait(SETTLE_TIME)
+
+    laptop.shoal(f"node update --availability drain {old}")
+    laptop.cluster.wait(SETTLE_TIME)
+    assert find_volume_placement(laptop.cluster.world.view, "shop_data").primary == old
