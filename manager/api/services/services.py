@@ -36,6 +36,7 @@ from manager.state.images import cluster_credentials
 from manager.state.lookup import require_object
 from manager.state.services.health import ServiceHealth, assess_health, describe_service_wait
 from manager.state.services.port_conflicts import describe_port_conflict, find_port_conflicts
+from manager.state.tasks.held_containers import keep_holds_unless_replaced
 from manager.state.tasks.silent_tasks import is_unreachable
 from manager.state.tasks.slots import desired_replicas, has_job_mode, service_mode_name
 from manager.state.vault import Vault
@@ -142,12 +143,17 @@ def admit_update_request(
     """Return the service after an update or rollback, and the changes to other objects, such as its default network."""
     if request.query.get("rollback"):
         rollback = roll_back_service(view, service, keep_values=partial(keep_rotated_values, vault))
-        return rollback.service, [change for change in rollback.changes if change.object is not rollback.service]
-    spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
-    spec = without_shown_defaults(service, spec)
-    check_manual_scaling(service, spec, version)
-    view, spec, network = with_default_network(view, spec, service.spec)
-    return admit_service_update(view, service, spec), network
+        updated = rollback.service
+        related = [change for change in rollback.changes if change.object is not updated]
+    else:
+        spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
+        spec = without_shown_defaults(service, spec)
+        check_manual_scaling(service, spec, version)
+        view, spec, related = with_default_network(view, spec, service.spec)
+        updated = admit_service_update(view, service, spec)
+
+    updated, holds = keep_holds_unless_replaced(view, service, updated)
+    return updated, [*related, *holds]
 
 
 def _shared_rollback_warnings(related: Sequence[Change]) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -41,6 +41,7 @@ from manager.state.services.stable_version import (
 from manager.state.services.stop_order import with_stop_of
 from manager.state.stacks.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.stacks.progress import with_progress, with_rollback
+from manager.state.tasks.held_containers import renew_holds
 from manager.state.tasks.slots import awaits_dependencies, has_job_mode, should_task_run
 from manager.state.tasks.specs import is_trying_rotated_values
 from manager.store.base import Change, PutObject, StoreView
@@ -68,10 +69,12 @@ class ServiceRollback(NamedTuple):
     service: Service
     others: list[Service]
     stack: Stack | None
+    holds: Sequence[Change] = ()  # keep held containers stopped
 
     @property
     def changes(self) -> list[Change]:
-        return [PutObject(each) for each in (self.service, *self.others, self.stack) if each]
+        restored = (PutObject(each) for each in (self.service, *self.others, self.stack) if each)
+        return [*restored, *self.holds]
 
 
 def roll_back_service(
@@ -136,7 +139,15 @@ class _RollbackPlanner:
             updated = self._record_progress(self._restore_job_files(updated))
         changed = self._released | self._restored
         service = changed.pop(self._service.id)
-        return ServiceRollback(service, [*changed.values()], None if updated == stack else updated)
+        return ServiceRollback(service, [*changed.values()], None if updated == stack else updated, self._keep_holds())
+
+    def _keep_holds(self) -> list[Change]:
+        """Only a user ends a hold, so an automatic rollback does not."""
+        holds: list[Change] = []
+        for restored in self._restored.values() if self._failure else ():
+            if before := self._view.get(Service, restored.id):
+                holds += renew_holds(self._view, before, restored)
+        return holds
 
     def _had_owners(self) -> bool:
         return bool(list_group_owner_names(rollback_spec(self._service) or ServiceSpec()))

@@ -17,7 +17,7 @@ from common.model.stack import ROLLED_BACK
 from common.model.variables import VariablesUpdate
 from manager.stacks.deploys.live_specs import patch_live_specs
 from manager.stacks.deploys.mounted_files import with_service_files
-from manager.stacks.deploys.no_start import without_starting_services
+from manager.stacks.deploys.no_start import without_ending_holds, without_starting_services
 from manager.stacks.deploys.partial_deploy import find_running_deployments, find_services_using, merge_deployments
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
 from manager.stacks.history.serving import find_running_source
@@ -126,6 +126,7 @@ def plan_apply_variables(
     note = f"variables {summarize_names(names)}"
     planned = plan_deploy(view, prepared, vault, note=note, keeps_release=True, live_specs=live_specs)
     planned = without_starting_services(view, planned, _is_stopped)
+    planned = without_ending_holds(view, planned)
     return planned._replace(changes=[*record_variables(planned.changes, names), *storing])
 
 

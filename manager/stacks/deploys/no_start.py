@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import filterfalse
 
 from msgspec.structs import replace
 
@@ -12,7 +13,9 @@ from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.services.rerun import finished_tasks
 from manager.state.tasks.finished import has_exited
+from manager.state.tasks.held_containers import find_held_containers, renew_holds
 from manager.store.base import Change, PutObject, StoreView
+from manager.store.indices import slot_key
 
 ServicePredicate = Callable[[StoreView, str], bool]  # takes the service's ID
 
@@ -40,6 +43,22 @@ def without_starting_services(
     ]
     changed = any(step.action != "keep" or step.restarts for step in steps)
     return planned._replace(plan=replace(planned.plan, steps=steps, changed=changed, no_start=True), changes=changes)
+
+
+def without_ending_holds(view: StoreView, planned: PlannedDeploy) -> PlannedDeploy:
+    """Keep held containers stopped, even if the other tasks of their service are replaced."""
+    held_slots: set[str] = set()
+    holds: list[Change] = []
+    for change in planned.changes:
+        after = change.object
+        if isinstance(after, Service) and (before := view.get(Service, after.id)):
+            held_slots.update(map(slot_key, find_held_containers(view, before)))
+            holds += renew_holds(view, before, after)
+
+    def is_in_held_slot(change: Change) -> bool:
+        return isinstance(change.object, Task) and slot_key(change.object) in held_slots
+
+    return planned._replace(changes=[*filterfalse(is_in_held_slot, planned.changes), *holds])
 
 
 def _find_stop_cause(view: StoreView, service_id: str) -> str:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from common.model import Service, Task
-from manager.state.tasks.slots import has_desired_version, should_task_run
-from manager.state.tasks.specs import task_spec
-from manager.store.base import StoreView
+from manager.state.tasks.slots import desired_replicas, has_desired_version, should_task_run
+from manager.state.tasks.specs import is_replaced_version, task_spec
+from manager.store.base import PutObject, StoreView
 from manager.store.indices import is_stopped_by_user, slot_key
 
 
@@ -36,3 +36,21 @@ def find_held_containers(view: StoreView, service: Service) -> list[Task]:
 def with_renewed_hold(view: StoreView, service: Service, task: Task) -> Task:
     """Return the task with the service's current version, so that it keeps its slot empty until that version is replaced."""
     return replace(task, spec=task_spec(view, task), spec_version=service.spec_version)
+
+
+def renew_holds(view: StoreView, before: Service, after: Service) -> list[PutObject]:
+    """Return the changes that keep the containers of `before` held in the updated service. A stopped one needs none."""
+    if after.stopped or (after.spec_version == before.spec_version and not before.stopped):
+        return []
+    return [PutObject(with_renewed_hold(view, after, task)) for task in find_held_containers(view, before)]
+
+
+def keep_holds_unless_replaced(view: StoreView, before: Service, after: Service) -> tuple[Service, list[PutObject]]:
+    """Return the updated service and the changes to its tasks, so that an update that replaces no task starts no held container."""
+    if is_replaced_version(after, before.spec_version.index):
+        return after, []
+
+    held = find_held_containers(view, before)
+    if held and len(held) >= (desired_replicas(after.spec.mode) or 0):
+        after = replace(after, stopped=before.stopped, stop_cause=before.stop_cause)
+    return after, renew_holds(view, before, after)

@@ -8,6 +8,7 @@ from common.model import Task, TaskState, VolumePlacement
 from common.protocol import task_start, volume_locations
 from common.reasons import Reason
 from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.specs import task_spec
 from manager.store.base import PutObject
 from tests.simulation.sequences.world import NODES
 from tests.simulation.shutdowns import edit_node
@@ -184,3 +185,72 @@ def test_stack_volume_is_remote_for_all_nodes_but_its_primary(laptop: Checkout) 
     for node in NODES:
         remote = laptop.cluster.post(volume_locations.PATH, {"node_id": node, "volumes": ["shop_data", "own"]})
         assert [each["name"] for each in remote] == ([] if node == task.node_id else ["shop_data"])
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "service update --label-add a=b shop_db",
+        "service update --constraint-add node.hostname!=none shop_db",
+        "service rollback shop_db",
+    ],
+)
+def test_update_that_replaces_no_task_keeps_the_hold(laptop: Checkout, command: str, replicas: int) -> None:
+    held, *others = deploy(laptop, replicas)
+    laptop.shoal("service update --label-add earlier=change shop_db")
+    docker_stop(laptop, held)
+    laptop.shoal(command)
+    laptop.cluster.wait(60)
+    assert [task.id for task in live_tasks(laptop)] == [task.id for task in others]
+
+    docker_start(laptop, held)
+    assert len(live_tasks(laptop)) == replicas
+
+
+def test_scaling_up_starts_only_the_added_replica(laptop: Checkout) -> None:
+    docker_stop(laptop, *deploy(laptop, 2))
+    laptop.shoal("service scale shop_db=3")
+    laptop.cluster.wait(60)
+    assert [task.slot for task in live_tasks(laptop)] == [3]
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+@pytest.mark.parametrize("user", ["db", "label", "web"])
+def test_env_apply_keeps_the_hold(laptop: Checkout, user: str, replicas: int) -> None:
+    values = {key: "${VALUE}" if key == user else "fixed" for key in ("db", "label", "web")}
+    text = """
+services:
+  db: {image: app, restart: always, environment: ["A=%(db)s"], deploy: {replicas: %(count)d, labels: ["a=%(label)s"]}}
+  web: {image: app, restart: always, environment: ["A=%(web)s"]}
+"""
+    laptop.write({"compose.yaml": text % {**values, "count": replicas}})
+    laptop.shoal("env set VALUE=old")
+    laptop.shoal("up --wait")
+    held = live_tasks(laptop)[0]
+    docker_stop(laptop, held)
+
+    laptop.shoal("env set --apply VALUE=new")
+    laptop.cluster.wait(120)
+    assert len(live_tasks(laptop)) == replicas - 1
+    assert "failed" not in read_status(laptop)
+    assert "a user has stopped container shop_db.1" in read_status(laptop)
+
+    docker_start(laptop, held)
+    assert len(live_tasks(laptop)) == replicas
+    environments = {task_spec(laptop.cluster.world.view, task).container_spec.env[0] for task in live_tasks(laptop)}
+    assert environments == {"A=new" if user == "db" else "A=fixed"}
+
+
+def test_automatic_rollback_keeps_the_hold(laptop: Checkout) -> None:
+    laptop.write(
+        {"compose.yaml": "services: {db: {image: app, restart: always, environment: ['A=${VALUE}'], scale: 3}}"}
+    )
+    laptop.shoal("env set VALUE=old")
+    laptop.shoal("up --wait")
+    docker_stop(laptop, live_tasks(laptop)[0])
+
+    assert "rolled back" in laptop.shoal("env set --apply VALUE=crash", code=1)
+    laptop.cluster.wait(120)
+    assert [task.slot for task in live_tasks(laptop)] == [2, 3]
+    assert laptop.service("db")["UpdateStatus"]["State"] == "rollback_completed"
