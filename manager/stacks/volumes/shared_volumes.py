@@ -1,8 +1,8 @@
 """Checks the volumes that a deploy shares with other stacks.
 
 Sharing is allowed, as in Docker Compose, and gets a warning. The exception is a second instance of a service on the first one's
-files, which is what deploying a project under another name does to a volume with a fixed `name`. Whatever the image, it is refused
-unless a user has stopped the first one, and from then on only one of them can be started at a time.
+files, which is what deploying a project under another name does to a volume with a fixed `name`. Whatever the image, it is refused,
+even while the first one is stopped. A development node accepts it then. Of two that are deployed, only one can be started at a time.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from manager.state.volumes.slot_pins import without_shared_paths
 from manager.state.volumes.volumes import pinned_volume_sources
 from manager.store.base import Change, StoreView
 from manager.store.indices import TEMPLATE_KEY
+from manager.validation import node_policy
 
 _PER_SERVICE_TEMPLATE = re.compile(r"\{\{[^}]*\.(Service\.|Task\.(ID|Name)\b)")
 
@@ -55,10 +56,11 @@ def foreign_volume_warnings(view: StoreView, stack: str, services: Mapping[str, 
 
 def check_no_second_data_store(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> None:
     """Raise DeployRejected if a service would begin to write the files of another stack's service of the same name."""
+    counts_stopped = not node_policy.is_development_cluster(view)
     errors = []
     for key, spec in services.items():
         deployed = _list_written_volumes(view, spec.name)
-        for mount, other in _find_namesake_writers(view, stack, key, spec):
+        for mount, other in _find_namesake_writers(view, stack, key, spec, counts_stopped=counts_stopped):
             if mount.source not in deployed:
                 errors.append(_describe_second_writer(view, stack, key, mount, other))
     _reject_second_writers(errors)
@@ -74,7 +76,7 @@ def check_no_second_data_store_starts(view: StoreView, changes: Sequence[Change]
     for service in started:
         key = compose_service_key(service.spec.name, service.spec.labels)
         stack = stack_name_of(service)
-        for mount, other in _find_namesake_writers(planned, stack, key, service.spec):
+        for mount, other in _find_namesake_writers(planned, stack, key, service.spec, counts_stopped=False):
             if is_data_store(service.spec) or not _have_run_together(view, service, other):
                 _reject_second_writers([_describe_second_writer(planned, stack, key, mount, other)])
 
@@ -131,26 +133,26 @@ def _stays_stopped(view: StoreView, service: Service) -> bool:
     return all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id))
 
 
-def _find_namesake_writers(view: StoreView, stack: str, key: str, spec: ServiceSpec) -> Iterator[tuple[Mount, Service]]:
+def _find_namesake_writers(
+    view: StoreView, stack: str, key: str, spec: ServiceSpec, *, counts_stopped: bool
+) -> Iterator[tuple[Mount, Service]]:
     if not stack:
         return
     for mount in _mounts(spec):
-        if other := _find_namesake_writer(view, stack, key, spec, mount):
+        writers = _find_writers_of_mount(view, stack, key, spec, mount)
+        if other := next((each for each in writers if counts_stopped or not _stays_stopped(view, each)), None):
             yield mount, other
 
 
-def _find_namesake_writer(view: StoreView, stack: str, key: str, spec: ServiceSpec, mount: Mount) -> Service | None:
+def _find_writers_of_mount(view: StoreView, stack: str, key: str, spec: ServiceSpec, mount: Mount) -> Iterator[Service]:
     if mount.read_only or mount.external:
-        return None
+        return
     for other, other_mount in _find_foreign_mounts(view, stack, mount):
         if other_mount.read_only or compose_service_key(other.spec.name, other.spec.labels) != key:
             continue
-        if _stays_stopped(view, other):
-            continue
         has_same_files = paths_overlap(_subpath(mount), [_subpath(other_mount)])
         if has_same_files and _is_same_copy(view, spec, mount, other, other_mount):
-            return other
-    return None
+            yield other
 
 
 def _find_foreign_mounts(view: StoreView, stack: str, mount: Mount) -> Iterator[tuple[Service, Mount]]:

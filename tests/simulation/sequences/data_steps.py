@@ -130,14 +130,12 @@ class DataSteps:
         self._check_files()
 
     def do_stopped_store(self) -> None:
-        """Lend the named volume to another stack."""
+        """Deploy another stack onto the named volume while its data store is stopped."""
         self._deploy(store="volume")
         self._run("compose", "stop", "store")
-        self._run("up", "--wait", "-p", "staging", "store", file=DataProject())
-        result = self._shoal("compose", "start", "store")
+        result = self._shoal("up", "--wait", "-p", "staging", "store", file=DataProject())
         require(result.code and NAMED_VOLUME in result.output, "second-data-store-is-refused", result.output)
 
-        self._run("down", "-p", "staging")
         self._run("compose", "start", "store")
         self._check_files()
 

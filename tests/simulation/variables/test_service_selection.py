@@ -246,7 +246,8 @@ def test_unselected_service_inherits_its_volumes_until_down_selects_it(shop: Che
     assert not any(record.removed_services for record in shop.cluster.world.view.all(StackVariables))
 
 
-def test_data_stores_on_one_volume_take_turns(laptop: Checkout) -> None:
+def test_data_stores_on_a_development_node_take_turns(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("manager.validation.node_policy.is_development_cluster", lambda view: True)
     laptop.write({"compose.yaml": "services: {db: {image: postgres, volumes: ['a:/a']}}\nvolumes: {a: {name: rows}}"})
     run(laptop, "up -d")
     run(laptop, "compose stop")
