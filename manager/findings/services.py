@@ -24,7 +24,13 @@ from manager.state.progress_lookup import current_progress
 from manager.state.services.health import CONVERGING, assess_health
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.causes import CauseKind
-from manager.state.status.problems import CERTIFICATE, PROXY, ServiceProblem, find_unopened_port_problem
+from manager.state.status.problems import (
+    CERTIFICATE,
+    PROXY,
+    ServiceProblem,
+    find_exited_server_problem,
+    find_unopened_port_problem,
+)
 from manager.state.tasks.held_containers import find_held_containers
 from manager.store.base import StoreView
 
@@ -50,6 +56,9 @@ def service_notices(view: StoreView, service: Service) -> Iterator[Finding]:
         text = f"job {name}, which was deployed from other compose files, has failed: {assess_health(view, service).reason}"
         remedy = f"check `shoal service logs {name}`; to remove it, run `shoal down` with its files"
         yield Finding(Kind.TASKS, WARNING, name, text, remedy, stack_name_of(service))
+    if problem := find_exited_server_problem(view, service):
+        name = service.spec.name
+        yield Finding(Kind.TASKS, problem.level, name, problem.text, problem.remedy, stack_name_of(service))
     if held := find_held_containers(view, service):
         name = service.spec.name
         containers = summarize_names([task.name.rpartition(".")[0] for task in held])

@@ -24,6 +24,7 @@ from cli.service.spec import ServiceFlags, apply_update_options
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
 from cli.stack.confirm.announce import announce_remote_target
+from common.compose.names import DEFAULT_RESTART_LABEL
 
 
 @click.command(
@@ -72,6 +73,8 @@ def _build_updated_spec(client: DaemonClient, old: dict[str, Any]) -> dict[str, 
         for network in added:
             network["Target"] = resolve_network_id(client, network["Target"])
     spec = apply_update_options(old, ctx)
+    if ctx.params["restart_condition"]:  # the policy is declared now, even if it equals the stored one
+        spec.get("Labels", {}).pop(DEFAULT_RESTART_LABEL, None)
     resolve_spec_references(client, spec)
     flags = read_options(ServiceFlags, ctx.params)
     if flags.image and not flags.no_resolve_image:

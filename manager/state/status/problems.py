@@ -19,18 +19,20 @@ from common.text.listening_ports import format_ports
 from common.web.service_routes import explicit_web_routes
 from manager.state.services.health import CONVERGING, FAILED, FAILING, HEALTHY, ServiceHealth
 from manager.state.services.holds import reported_ports
+from manager.state.services.kinds import runs_to_completion
 from manager.state.services.policy import is_exposed
 from manager.state.status.causes import Cause, CauseKind
 from manager.state.status.recent_restarts import RecentRestarts
 from manager.state.tasks.canary import awaits_approval, is_update_paused
 from manager.state.tasks.runs import last_run_error
 from manager.state.tasks.slots import FAILURE_STATES, has_job_mode, restart_policy, should_task_run
-from manager.state.tasks.task_counts import tasks_in_phase
+from manager.state.tasks.task_counts import permanently_finished_tasks, tasks_in_phase
 from manager.store.base import StoreView
 
 TASKS, UPDATE, PORT, ROUTE, PROXY, DNS, CERTIFICATE = "tasks", "update", "port", "route", "proxy", "dns", "certificate"
 FILES = "files"
 RELOAD = "reload"
+_STAYS_DOWN = "it has no restart policy, so it stays down"
 _MAX_SAMPLED_TASKS = 10  # tasks of one version listen on the same ports, so a sample suffices
 
 
@@ -52,7 +54,7 @@ def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem
         level = ERROR if health.state == FAILING or not health.serving else WARNING
         text = f"service {name} has {health.running} of {health.desired} tasks running: {health.reason}"
         if _lacks_restart_policy(service, health):
-            text += "; it has no restart policy, so it stays down"
+            text += f"; {_STAYS_DOWN}"
         return _with_task_remedy(ServiceProblem(TASKS, level, text), service, health)
     if health.cause == Reason.KEEPS_COMPLETING:
         level = ERROR if is_exposed(service.spec) else WARNING
@@ -74,6 +76,19 @@ def _lacks_restart_policy(service: Service, health: ServiceHealth) -> bool:
     """Return whether a task has failed for good, because nothing restarts it."""
     has_exited = health.state == FAILED and health.running < health.desired and not is_update_paused(service)
     return has_exited and not has_job_mode(service) and restart_policy(service).condition == "none"
+
+
+def find_exited_server_problem(view: StoreView, service: Service) -> ServiceProblem | None:
+    """Report a server that has exited with 0, and that nothing restarts. The verdict omits this, because the exit may be intended."""
+    is_server = bool(service.listening_ports) or is_exposed(service.spec)
+    if not is_server or service.stopped or restart_policy(service).condition != "none":
+        return None
+    if runs_to_completion(view, service) or not any(permanently_finished_tasks(view, service, "complete")):
+        return None
+
+    name = service.spec.name
+    text = f"service {name} has exited with code 0; {_STAYS_DOWN}"
+    return ServiceProblem(TASKS, WARNING, text, f"run `shoal start {name}`, or set `restart: always` and deploy")
 
 
 def find_crash_loop_problem(
