@@ -34,13 +34,13 @@ class RemoteVolumesApi(Endpoints):
 def find_stack_volume_primary(view: StoreView, name: str) -> Node | None:
     """Return the node that has the data. A placed volume that no service mounts counts too, because `down` keeps it.
 
-    There is none if that node was removed, or while a user has to choose between several copies.
+    A default pin ends with its services. There is none if that node was removed, or while a user has to choose between several copies.
     """
     placement = find_volume_placement(view, name)
     if placement is None or placement.retired or placement.pending_removal:
         return None
     users = [service for service, _ in services_pinned_to_volume(view, name)]
-    if users and not any(map(stack_name_of, users)):
+    if (users or placement.spec.is_default) and not any(map(stack_name_of, users)):
         return None
     has_data = placement.closed or placement.primary in nodes_with_volume(view, name, "")
     return view.get(Node, placement.primary) if has_data else None

@@ -40,6 +40,12 @@ def describe_restore_wait(view: StoreView, placement: VolumePlacement, leaving: 
     node = _suggest_node(view, name, leaving)
     restore = f"`shoal volume restore {name} --on {node}`"
     choose = f"`shoal volume choose {name} {node} --empty`"
+    if all(service.pending_delete for service in view.find(Service, "volume", name)):
+        source = " --from TARGET" if placement.backed_up_at == EPOCH else ""
+        return (
+            f"no service mounts it, so an admin can delete it with `shoal volume rm --cluster {name}`, or restore a "
+            f"backup with `shoal volume restore {name}{source} --on {node}`"
+        )
     if placement.backed_up_at == EPOCH:
         return (
             f"its tasks wait until an admin runs {choose} to start without data, or restores a backup with "

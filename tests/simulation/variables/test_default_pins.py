@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from common.model import Node, Service, Task, TaskState
 from common.model.volume_copy import VolumeCopy
+from common.protocol import volume_locations
 from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import PutObject
@@ -238,3 +239,34 @@ def test_drain_does_not_replace_the_volume_of_a_constrained_service(laptop: Chec
     laptop.shoal(f"node update --availability drain {old}")
     laptop.cluster.wait(SETTLE_TIME)
     assert find_volume_placement(laptop.cluster.world.view, "shop_data").primary == old
+
+
+def test_status_names_the_removal_of_a_lost_volume_that_no_service_mounts(laptop: Checkout) -> None:
+    create(laptop)
+    laptop.shoal(f"node rm --yes {lose_first_slot(laptop)}")
+    laptop.shoal("service rm shop_db")
+    laptop.cluster.wait(SETTLE_TIME)
+    status = " ".join(laptop.shoal("status", code=1).split())
+    assert "its tasks wait" not in status
+    assert "`shoal volume rm --cluster shop_data`" in status
+
+    laptop.shoal("volume rm --cluster shop_data")
+    laptop.cluster.wait(SETTLE_TIME)
+    assert "shop_data" not in laptop.shoal("status")
+
+
+@pytest.mark.parametrize("is_adopted", [False, True], ids=["removed service", "stack that is down"])
+def test_default_pin_of_a_removed_service_refuses_no_container(laptop: Checkout, is_adopted: bool) -> None:
+    create(laptop)
+    primary = find_nodes(laptop)[1]
+    report(laptop, primary, volumes=["shop_data"], volume_copies={"shop_data": [VolumeCopy(lineage="a", epoch=1)]})
+    laptop.shoal("service rm shop_db")
+    if is_adopted:
+        laptop.write({"compose.yaml": "services: {db: {image: db, volumes: ['data:/data']}}\nvolumes: {data: {}}"})
+        laptop.shoal("up --wait")
+        laptop.shoal("down")
+    laptop.cluster.wait(SETTLE_TIME)
+
+    other = next(node for node in laptop.cluster.nodes if node != primary)
+    remote = laptop.cluster.post(volume_locations.PATH, {"node_id": other, "volumes": ["shop_data"]})
+    assert bool(remote) is is_adopted
