@@ -627,6 +627,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `unpublished`: nodes get none of its ports and routes, because the import can still be reverted.
     - `synced_versions`: the spec versions whose tasks received files from a remote `watch` (manager/api/stacks/synced_files.py).
     - `pins_first_slot`: a Swarm service that was created with one replica, since 0.9.0 (manager/state/volumes/default_pins.py).
+    - `servers_before_zero`: by shared data directory, the count before it was scaled to zero (manager/validation/data_store_scale.py).
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
@@ -672,5 +673,6 @@ class Service(Object, frozen=True, kw_only=True):
     unpublished: bool = False
     synced_versions: list[int] = []
     pins_first_slot: bool = False
+    servers_before_zero: dict[str, int] = {}
     updated_by: str = ""
     pending_delete: bool = False

@@ -80,6 +80,8 @@ _INTERNAL_SERVICE_FIELDS = (
         "import_node",
         "unpublished",
         "synced_versions",
+        "pins_first_slot",
+        "servers_before_zero",
         "restored_ports",
         "listening_ports",
         "listening_version",

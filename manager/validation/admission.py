@@ -64,7 +64,7 @@ from manager.validation.confinement import (
 )
 from manager.validation.dashboard_domain import check_dashboard_ports_unclaimed
 from manager.validation.data_retention import has_stored_pin, with_retained_data, with_retention_label
-from manager.validation.data_store_scale import check_data_store_scale
+from manager.validation.data_store_scale import check_data_store_scale, with_servers_before_zero
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
 from manager.validation.inactive_settings import without_replicas_and_backups, without_scheduled_run
@@ -207,7 +207,7 @@ def admit_service_update(
     keeps_tasks = not is_replaced_version(updated, service.spec_version.index)
     if keeps_tasks and needs_new_tasks_to_verify(view, service, spec):
         updated = apply_spec_to_new_tasks(service, spec)
-    updated = with_policy(updated)
+    updated = with_servers_before_zero(view, service, with_policy(updated))
     updated = replace(advance_job_iteration(view, service, updated), update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
         updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")

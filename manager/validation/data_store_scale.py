@@ -1,13 +1,15 @@
 """Rejects a replica count that would put several servers of a data store on one data directory.
 
-Other services can share a volume on purpose, and get a warning (`shared_volume_warnings`). A count that is already deployed passes, and
-rollbacks are not checked.
+Other services can share a volume on purpose, and get a warning (`shared_volume_warnings`). A count that is already deployed passes, also
+after scaling to zero, and rollbacks are not checked.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+
+from msgspec.structs import replace
 
 from common.errors import InvalidArgument
 from common.model import ContainerSpec, Service, ServiceSpec
@@ -24,7 +26,7 @@ _PER_TASK_TEMPLATE = re.compile(r"\{\{[^}]*\.Task\.")
 
 def check_data_store_scale(view: StoreView, before: Service | None, after: Service) -> None:
     """Raise InvalidArgument if `after` adds a server to a data directory that has one."""
-    deployed = _count_servers(view, before) if before else {}
+    deployed = _count_deployed_servers(view, before) if before else {}
     for source, count in _count_servers(view, after).items():
         if count > deployed.get(source, 1):
             raise InvalidArgument(_describe_refusal(after.spec, source, count))
@@ -34,6 +36,19 @@ def check_planned_data_store_scale(view: StoreView, changes: Iterable[Change]) -
     for change in changes:
         if isinstance(change, PutObject) and isinstance(change.object, Service):
             check_data_store_scale(view, view.get(Service, change.object.id), change.object)
+
+
+def with_servers_before_zero(view: StoreView, before: Service, after: Service) -> Service:
+    """Return the updated service with the counts to which it can return, if it has no replicas."""
+    counts = _count_deployed_servers(view, before) if desired_replicas(after.spec.mode) == 0 else {}
+    return replace(after, servers_before_zero=counts)
+
+
+def _count_deployed_servers(view: StoreView, service: Service) -> dict[str, int]:
+    counts = _count_servers(view, service)
+    if desired_replicas(service.spec.mode) == 0:
+        return service.servers_before_zero | counts
+    return counts
 
 
 def _count_servers(view: StoreView, service: Service) -> dict[str, int]:
@@ -61,7 +76,7 @@ def _has_own_node_and_files(view: StoreView, service: Service) -> bool:
 def _describe_refusal(spec: ServiceSpec, source: str, count: int) -> str:
     if source in writable_host_paths(spec.task_template).values():
         files = f"host path {source}"
-        remedy = "set `max_replicas_per_node: 1`"
+        remedy = "set `max_replicas_per_node: 1`. If the servers only read that path, mount it with `:ro`"
     else:
         name = source.partition("/")[0]
         files = f"volume {name}"

@@ -8,7 +8,7 @@ from common.model import ContainerSpec, ServiceSpec
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.project_mounts import is_unpinned_project_file
 
-_PATHS_WITHOUT_DATA = ("/etc/", "/run/", "/var/run/", "/tmp/", "/docker-entrypoint-initdb.d/")
+_PATHS_WITHOUT_DATA = ("/etc/", "/usr/local/etc/", "/run/", "/var/run/", "/tmp/", "/docker-entrypoint-initdb.d/")
 _DATA_DIRECTORY = re.compile(r"^/var/lib/|data(/|$)")
 
 

@@ -53,6 +53,7 @@ async def test_deploy_of_several_servers_is_refused(manager: Api, services: dict
         database(command=["pg_dump", "-U", "postgres"]),
         database("data:/data:ro"),
         database("/data"),
+        database("/srv/redis.conf:/usr/local/etc/redis/redis.conf", image="redis", deploy={}),
         database("slots:/data", "backups:/backups"),
         database(deploy={"placement": {"max_replicas_per_node": 1}}),
     ],
@@ -85,3 +86,25 @@ async def test_deployed_count_keeps_deploying_and_rolling_back(manager: Api, mon
     await deploy(manager, database(scale=1), volumes=VOLUMES)
     await manager.post(f"{SHOP}/rollback", None, to="1")
     assert (await manager.get("/services/shop_db"))["Spec"]["Mode"]["Replicated"]["Replicas"] == 2
+
+
+async def test_refusal_of_a_host_path_suggests_a_read_only_mount(manager: Api) -> None:
+    services = database("/srv/redis.conf:/redis.conf", image="redis", deploy={})
+    _, message = await manager.expect_error("POST", SHOP, project(services))
+    assert "`:ro`" in message
+    await deploy(manager, database("/srv/redis.conf:/redis.conf:ro", image="redis", deploy={}))
+
+
+async def test_deployed_count_returns_from_zero(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("manager.validation.data_store_scale.is_data_store", lambda _: False)
+        await deploy(manager, database(scale=3), volumes=VOLUMES)
+
+    await scale(manager, 0)
+    await deploy(manager, database(image="postgres:18", scale=0), volumes=VOLUMES)
+    await scale(manager, 4, is_refused=True)
+    await scale(manager, 3)
+
+    for count in (1, 0):
+        await scale(manager, count)
+    await scale(manager, 3, is_refused=True)
