@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from cli.escape import escape_control_chars
@@ -29,6 +30,7 @@ HEIGHT = 23  # lines; one more is left for the prompt
 _MAX_NAME_WIDTH = 24
 _MIN_PROBLEM_HEIGHT = 10  # lines that problems can use even if services must be omitted
 _MAX_TEXT_LINES = 3  # for one problem, without its remedy
+_MAX_REMEDY_LINES = 5
 _MAX_VOLUME_ROWS = 4
 _MAX_MAINTENANCE_LINES = 3
 _MAX_REQUEST_LINES = 3
@@ -135,10 +137,7 @@ class StatusReport:
         return _fit_rows(rows, self._limit(_MAX_REQUEST_LINES), "routes")
 
     def _service_section(self, height: int) -> list[str]:
-        essential = self._find_essential_services()
-        services = sorted(
-            self._status["Services"], key=lambda each: (_LEVELS.index(each["Level"]), each["Name"] not in essential)
-        )
+        services = sorted(self._status["Services"], key=lambda service: _LEVELS.index(service["Level"]))
         if not services and self._preview_section():
             return []
         if not services:
@@ -156,9 +155,14 @@ class StatusReport:
             rows.append(self._address_lines(start, indent, self._addresses.get(service["Name"], ())))
         if sum(map(len, rows)) > height - 2:
             rows = [row[:_MAX_CROWDED_ROW_LINES] for row in rows]
+        if sum(map(len, rows)) <= height - 2:
+            return ["", header, *chain.from_iterable(rows)]
 
-        lines = [line for row in rows[: len(essential)] for line in row]
-        return ["", header, *lines, *_fit_rows(rows[len(essential) :], height - 2 - len(lines), "services")]
+        essential = self._find_essential_services()
+        by_name = dict(zip((service["Name"] for service in services), rows, strict=True))
+        lines = [line for name, row in by_name.items() if name in essential for line in row]
+        others = [row for name, row in by_name.items() if name not in essential]
+        return ["", header, *lines, *_fit_rows(others, height - 2 - len(lines), "services")]
 
     def _find_essential_services(self) -> set[str]:
         """Return the names of the services that are never omitted."""
@@ -209,7 +213,7 @@ class StatusReport:
     def _wrap_cause(self, text: str) -> list[str]:
         max_lines = self._limit(_MAX_RESTART_CAUSE_LINES)
         return textwrap.wrap(
-            text, WIDTH, max_lines=max_lines, subsequent_indent="  ", placeholder=" …", break_on_hyphens=False
+            text, WIDTH, max_lines=max_lines, subsequent_indent="  ", placeholder=placeholder, break_on_hyphens=False
         )
 
     def _interruption_section(self, height: int) -> list[str]:
@@ -274,13 +278,13 @@ class StatusReport:
     def _problem_lines(self, problem: ProblemJson) -> list[str]:
         first, *rest = self._wrap(problem["Text"])
         if problem["Remedy"]:
-            rest += self._wrap(f"→ {problem['Remedy']}")
+            rest += self._wrap(f"→ {problem['Remedy']}", _MAX_REMEDY_LINES, " … (add --no-trunc for the rest)")
         level = self._paint(problem["Level"].ljust(len(_PROBLEM_INDENT)), problem["Level"])
         return [level + first, *(_PROBLEM_INDENT + line for line in rest)]
 
-    def _wrap(self, text: str) -> list[str]:
+    def _wrap(self, text: str, height: int = _MAX_TEXT_LINES, placeholder: str = " …") -> list[str]:
         width = WIDTH - len(_PROBLEM_INDENT)
-        max_lines = self._limit(_MAX_TEXT_LINES)
+        max_lines = self._limit(height)
         return textwrap.wrap(
             escape_control_chars(text), width, max_lines=max_lines, placeholder=" …", break_on_hyphens=False
         )
