@@ -31,7 +31,8 @@ class Process(msgspec.Struct, frozen=True):
             fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
         except OSError:
             return None
-        return None if fields[0] in "ZX" else cls(pid, int(fields[19]))
+        has_exited = fields[0] in "ZX" and int(fields[17]) <= 1  # its other threads keep its files open
+        return None if has_exited else cls(pid, int(fields[19]))
 
     @classmethod
     def load(cls, path: Path) -> Process | None:
