@@ -85,7 +85,7 @@ def test_existing_inner_volume_is_kept_and_reported_until_the_steps_in_status_ar
     assert check.returncode != 0
     assert "does not contain /pg/data" in check.stderr
 
-    status = " ".join(server.node.shoal("status", "shop").stdout.split())
+    status = " ".join(server.node.shoal("status", "--no-trunc", "shop").stdout.split())
     hint = status.partition("the backups of volume shop_db at /pg do not contain")[2]
     stop, copy, name = re.findall(r"`([^`]+)`", hint)[:3]
     for step in (stop, copy):

@@ -208,7 +208,9 @@ def test_request_scales_service_up_from_zero(shoald: Daemon, services: Services)
 @pytest.mark.usefixtures("services")  # waits for the proxy and the network, which outlast `shoal down` briefly
 def test_variable_that_breaks_every_request_is_reported_until_corrected(shoald: Daemon, tmp_path: Path) -> None:
     file = tmp_path / "compose.yaml"
-    file.write_text(json.dumps(failing_site_project("busybox")))
+    project = failing_site_project("busybox")
+    project["services"]["web"]["deploy"] = {"update_config": {"order": "stop-first"}}  # no old task to compare with
+    file.write_text(json.dumps(project))
     try:
         assert shoald.shoal("up", "-f", str(file), "--wait").returncode == 0
         with visit_front_page(shoald):
