@@ -159,9 +159,9 @@ class StatusReport:
             return ["", header, *chain.from_iterable(rows)]
 
         essential = self._find_essential_services()
-        by_name = dict(zip((service["Name"] for service in services), rows, strict=True))
-        lines = [line for name, row in by_name.items() if name in essential for line in row]
-        others = [row for name, row in by_name.items() if name not in essential]
+        named = [(service["Name"], row) for service, row in zip(services, rows, strict=True)]
+        lines = [line for name, row in named if name in essential for line in row]
+        others = [row for name, row in named if name not in essential]
         return ["", header, *lines, *_fit_rows(others, height - 2 - len(lines), "services")]
 
     def _find_essential_services(self) -> set[str]:
@@ -213,7 +213,7 @@ class StatusReport:
     def _wrap_cause(self, text: str) -> list[str]:
         max_lines = self._limit(_MAX_RESTART_CAUSE_LINES)
         return textwrap.wrap(
-            text, WIDTH, max_lines=max_lines, subsequent_indent="  ", placeholder=placeholder, break_on_hyphens=False
+            text, WIDTH, max_lines=max_lines, subsequent_indent="  ", placeholder=" …", break_on_hyphens=False
         )
 
     def _interruption_section(self, height: int) -> list[str]:
@@ -286,7 +286,7 @@ class StatusReport:
         width = WIDTH - len(_PROBLEM_INDENT)
         max_lines = self._limit(height)
         return textwrap.wrap(
-            escape_control_chars(text), width, max_lines=max_lines, placeholder=" …", break_on_hyphens=False
+            escape_control_chars(text), width, max_lines=max_lines, placeholder=placeholder, break_on_hyphens=False
         )
 
 
