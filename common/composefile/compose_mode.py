@@ -36,7 +36,7 @@ def apply_compose_mode(service: Entry, compose: MergedComposeFiles, where: str) 
         **deduplicate_service_lists(service, where),
         "deploy": _deploy_with_restart_policy(service, f"{where}.deploy"),
     }
-    if _declares_no_restarts(service, result["deploy"]):
+    if _declares_no_restarts(service, result["deploy"], f"{where}.deploy"):
         result["restart"] = "no"  # tells the declared policy from the default, which has the same condition
     for section in ("secrets", "configs"):
         if isinstance(entries := result.get(section), list):
@@ -114,8 +114,12 @@ def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
     return deploy
 
 
-def _declares_no_restarts(service: Entry, normalized_deploy: Entry) -> bool:
-    is_declared = (service.get("deploy") or {}).get("restart_policy") is not None
+def _declares_no_restarts(service: Entry, normalized_deploy: Entry, where: str) -> bool:
+    deploy = service.get("deploy") or {}
+    if COMPOSE_MODE_LABEL in as_labels(deploy.get("labels"), f"{where}.labels"):
+        return False  # it comes from a revision, where the default is written out and a declared policy has `restart`
+
+    is_declared = deploy.get("restart_policy") is not None
     return is_declared and normalized_deploy["restart_policy"] == {"condition": "none"} and not service.get("restart")
 
 

@@ -7,6 +7,7 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
+from common.compose.names import DEFAULT_RESTART_LABEL
 from common.errors import InvalidArgument
 from tests.simulation.variables.checkout import STACK_PATH, Checkout, older_manager
 from worker.api.projects.reading import read_compose_project
@@ -103,3 +104,16 @@ def test_edit_keeps_a_file_that_only_a_route_uses(
     clone.cluster.post(STACK_PATH, msgspec.to_builtins(deployment))
     clone.cluster.wait(30)
     assert (laptop.container()["Image"], laptop.service()["Spec"]["Web"]) == ("app:2", routes)
+
+
+@pytest.mark.parametrize(
+    ("setting", "is_default"),
+    [("tty: false", True), ("restart: 'no'", False), ("deploy: {restart_policy: {condition: none}}", False)],
+)
+def test_edit_keeps_an_omitted_restart_policy_apart_from_a_declared_one(
+    laptop: Checkout, clone: Checkout, setting: str, is_default: bool
+) -> None:
+    laptop.write({"compose.yaml": f"services: {{web: {{image: app, {setting}}}}}"})
+    laptop.shoal("up --wait")
+    edit(clone, mem_limit="64m")
+    assert (DEFAULT_RESTART_LABEL in laptop.service()["Spec"]["Labels"]) is is_default
