@@ -25,7 +25,7 @@ from manager.stacks.checkouts.project_directories import record_project_director
 from manager.stacks.checkouts.unfetched_files import record_unfetched_files
 from manager.stacks.deploys.direct_changes import merge_direct_changes, record_adopted_routes
 from manager.stacks.deploys.initial_progress import close_replaced_progress, start_progress
-from manager.stacks.deploys.mounted_files import find_file_object, plan_mounted_file, with_file_id
+from manager.stacks.deploys.mounted_files import find_file_object, plan_mounted_file, with_file_id, with_service_files
 from manager.stacks.deploys.partial_deploy import (
     limit_to_selected_services,
     merge_with_running_services,
@@ -252,7 +252,10 @@ def _limit_to_affected_services(
     if not is_from_history:
         staying = find_staying_services(view, prepared.name, prepared.deployment, vault)
 
+    files = {file.use: file.version for file in prepared.mounted_files}
     prepared = keep_services_with_bind_mounts(view, keep_legacy_service_specs(view, prepared))
+    if files and not prepared.mounted_files:  # the project was translated again
+        prepared = with_service_files(prepared, files)
     if prepared.deployment.only and not prepared.translated.errors:
         prepared = limit_to_selected_services(view, prepared)
     spared = {cluster_service_name(prepared.name, key) for key in staying.keys}

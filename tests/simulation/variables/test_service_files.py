@@ -142,13 +142,16 @@ def test_route_keeps_its_own_passwords(laptop: Checkout) -> None:
     assert laptop.service()["Spec"]["Web"] == routes
 
 
-def test_editor_leaves_each_service_its_file(laptop: Checkout, clone: Checkout) -> None:
+@pytest.mark.parametrize("has_legacy_service", [False, True])
+def test_editor_leaves_each_service_its_file(laptop: Checkout, clone: Checkout, has_legacy_service: bool) -> None:
     deploy_two_projects(laptop)
     stored = laptop.cluster.get(f"{STACK_PATH}/variables/values?files=1&revision=3")
     project = stored["Editable"]["Project"]
     project["services"]["grafana"]["mem_limit"] = "64m"
     clone.write({"edited.yaml": json.dumps(project)})
     deployment = read_compose_project(str(clone.directory / "edited.yaml"), "shop", ["secrets.key"], stored)
+    if has_legacy_service:  # the planner translates such a project again
+        deployment = replace(deployment, legacy_services={"web": project["services"]["web"]})
     laptop.cluster.post(STACK_PATH, msgspec.to_builtins(deployment))
     laptop.cluster.wait(30)
     assert (laptop.revision(), mounted(laptop)) == (4, OWN)
