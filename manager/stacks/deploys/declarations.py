@@ -6,14 +6,16 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from common.compose.service_names import compose_service_key
 from common.errors import ShoalError
-from common.model import Service, ServiceSpec, WebRoute
+from common.model import Service, ServiceSpec, Stack, WebRoute
 from common.model.stack import ROLLED_BACK
 from common.web.service_routes import normalize_routes, routes_from_labels
 from manager.stacks.deploys.partial_deploy import find_running_deployments
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
-from manager.stacks.revisions import find_stack
+from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.state.progress_lookup import find_running_revision, progress_in_revision
 from manager.state.tasks.slots import desired_replicas
 from manager.state.vault import Vault
@@ -49,25 +51,51 @@ def find_last_declarations(
     if stack is None or not stack.revisions:
         return {}
 
-    ids = {}
+    declared = {}
     rolled_back = set()
     for service in services:
         key = compose_service_key(service.spec.name, service.spec.labels)
         revision = find_running_revision(stack, service)
         if key in revision.project.get("services", {}):
-            ids[key] = service.id
+            declared[key] = service
         progress = progress_in_revision(revision, service)
         if progress and progress.state == ROLLED_BACK:
             rolled_back.add(key)
 
     declarations: dict[str, Declaration] = {}
     with suppress(ShoalError):  # a revision that this release cannot read must not block the deploy that replaces it
-        for deployment in find_running_deployments(view, stack, ids, vault):
+        for deployment in find_running_deployments(view, stack, declared, vault):
             if deployment.only:
                 prepared = prepare_deployment(stack_name, deployment)
                 for key in prepared.services.keys() & {*deployment.only}:
-                    declarations[ids[key]] = read_declaration(prepared, key)._replace(is_rolled_back=key in rolled_back)
+                    last = read_declaration(prepared, key)
+                    spec = _with_restored_routes(stack, declared[key], last.spec, vault)
+                    declarations[declared[key].id] = last._replace(spec=spec, is_rolled_back=key in rolled_back)
     return declarations
+
+
+def _with_restored_routes(stack: Stack, service: Service, spec: ServiceSpec, vault: Vault) -> ServiceSpec:
+    """Return the declared `spec` with the routes of the definition before it that a `service rollback` has just brought back.
+
+    A deploy that replaces no task keeps the service's version, so its rollback does not change the running revision.
+    """
+    status = service.update_status
+    if status is None or not status.state.startswith("rollback") or service.previous_spec is None:
+        return spec
+    restored = {route.host_path for route in list_own_routes(service.spec)}
+    restored -= {route.host_path for each in (service.previous_spec, spec) for route in list_own_routes(each)}
+    if not restored:
+        return spec
+
+    key = compose_service_key(service.spec.name, service.spec.labels)
+    running = find_running_revision(stack, service)
+    for revision in reversed(stack.revisions):
+        definition = revision.project.get("services", {}).get(key)
+        if revision.number < running.number and definition != running.project["services"][key]:
+            prepared = prepare_deployment(stack.spec.name, deployment_from_revision(stack, revision, vault, ""))
+            earlier = list_own_routes(prepared.services.get(key, ServiceSpec()))
+            return replace(spec, web=[*spec.web, *(route for route in earlier if route.host_path in restored)])
+    return spec
 
 
 def list_own_routes(spec: ServiceSpec) -> list[WebRoute]:

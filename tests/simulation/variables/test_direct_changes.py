@@ -379,3 +379,28 @@ def test_revision_of_an_earlier_release_tells_what_was_declared(laptop: Checkout
 
     assert "undoing" not in deploy(laptop, "2")
     assert has_direct_changes(laptop)
+
+
+@pytest.mark.parametrize("release", ["1", "2"])
+def test_declared_route_that_a_service_rollback_restores_is_not_direct(laptop: Checkout, release: str) -> None:
+    deploy(laptop, web=f"{SHOP}, {CUSTOMER}")
+    deploy(laptop, release)
+    laptop.shoal("service rollback shop_web")
+    assert routes(laptop) == {"shop": 80, "customer": 80}
+
+    assert "added directly" not in deploy(laptop, release)
+    assert routes(laptop) == {"shop": 80}
+
+    laptop.shoal(ADD_CUSTOMER)
+    deploy(laptop, release)
+    assert routes(laptop) == {"shop": 80, "customer": 80}
+
+
+def test_direct_route_that_a_service_rollback_restores_stays(laptop: Checkout) -> None:
+    deploy(laptop)
+    deploy(laptop, "2")
+    laptop.shoal(ADD_CUSTOMER)
+    laptop.shoal("service update --detach --web-rm customer.internal shop_web")
+    laptop.shoal("service rollback shop_web")
+    deploy(laptop, "3")
+    assert routes(laptop) == {"shop": 80, "customer": 80}
