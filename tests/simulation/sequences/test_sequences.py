@@ -141,6 +141,9 @@ SEQUENCES = {
     "rollback to a partial revision": (
         f"up; edit fault worker-crash; up; edit fault none; {NEXT}; partial web deps; up; rollback"
     ),
+    "rollback to a partial revision after a direct update": (
+        f"up; service-update web force; edit fault worker-crash; up; edit fault none; {NEXT}; partial web deps; up; rollback"
+    ),
     "rollback after a restart": f"up; {NEXT}; up; crash worker; {NEXT}; up; rollback",
     "forced restart after a rollback": "edit depends restart; up; edit dbenv next; edit fault web-crash; up",
     "abandoned release": f"up; edit replicas 3; {FAILED_MIGRATION}; edit fault none; {NEXT}; up",
@@ -380,6 +383,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     ),
     "partial revision keeps a failed definition": (
         "rollback-picks-last-good",
+        "rollback to a partial revision after a direct update",  # otherwise, the next entry's invariant fails first
+        (partial_deploy, "find_running_revision", lambda stack, service: stack.current_revision),
+    ),
+    "automatic rollback counts as a direct change": (
+        "undone-changes-are-real",
         "rollback to a partial revision",
         (partial_deploy, "find_running_revision", lambda stack, service: stack.current_revision),
     ),
