@@ -630,6 +630,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `pins_first_slot`: a Swarm service that was created with one replica, since 0.9.0 (manager/state/volumes/default_pins.py).
     - `platform`: the compose key, if the image has other platforms too. It restricts only new tasks, so it is no part of the spec.
     - `salvage`: set for the job of `shoal volume salvage`.
+    - `servers_before_zero`: by shared data directory, the count before it was scaled to zero (manager/validation/data_store_scale.py).
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
@@ -677,5 +678,6 @@ class Service(Object, frozen=True, kw_only=True):
     pins_first_slot: bool = False
     platform: Platform | None = None
     salvage: SalvagePlan | None = None
+    servers_before_zero: dict[str, int] = {}
     updated_by: str = ""
     pending_delete: bool = False

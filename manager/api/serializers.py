@@ -82,6 +82,8 @@ _INTERNAL_SERVICE_FIELDS = (
         "platform",
         "unpublished",
         "synced_versions",
+        "pins_first_slot",
+        "servers_before_zero",
         "restored_ports",
         "listening_ports",
         "listening_version",

@@ -21,6 +21,7 @@ from manager.scheduling.scheduler.usage import NodeLoad, compute_node_load
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.images.standby import lacks_standby_image
 from manager.state.lookup import node_name, summarize_names
+from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
 from manager.state.volumes.group_locations import find_socket_group_volumes
 from manager.state.volumes.replica_lag import (
@@ -34,7 +35,10 @@ from manager.state.volumes.volumes import (
     find_stable_version_volumes,
     find_volume_placement,
     is_node_ready,
+    service_writes_volume,
     services_pinned_to_volume,
+    task_follows_volume,
+    task_mounts_volume,
 )
 from manager.store.base import StoreView
 
@@ -225,6 +229,8 @@ def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> boo
     """Return whether the node has room for the volume and, if it is anonymous, for the task that will be pinned to it."""
     if not has_free_space(placement, node):
         return False
+    if _has_replica_with_own_volume(view, placement, node) or _has_unpinned_writer(view, placement, node):
+        return False
     owner = placement.owner
     if owner is None:
         return True
@@ -237,6 +243,33 @@ def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> boo
     group = TaskGroup(view, newest, service.spec.task_template)
     temporary = MOVABLE | {Obstacle.AVAILABILITY, Obstacle.PIN}  # `VolumeGroup` has the pins that stay after the move
     return Eligibility(group, temporary).accepts(compute_node_load(view, node))
+
+
+def _has_replica_with_own_volume(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
+    """Return whether a move would set aside the data of a task that was added to a service whose first slot is pinned."""
+    name = placement.spec.name
+    return any(
+        task.node_id == node.id and should_task_run(task) and not task_follows_volume(view, service, task, name)
+        for service, _ in services_pinned_to_volume(view, name)
+        if service.pins_first_slot
+        for task in view.find(Task, "service", service.id)
+        if task_mounts_volume(view, task, name)
+    )
+
+
+def _has_unpinned_writer(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
+    """Return whether a move would set aside the data of another Swarm service, which has its own volume of that name on the node."""
+    if not placement.spec.is_default:
+        return False
+
+    name = placement.spec.name
+    pinned = {service.id for service, _ in services_pinned_to_volume(view, name)}
+    return any(
+        task.node_id == node.id and task_mounts_volume(view, task, name)
+        for service in view.find(Service, "volume", name)
+        if service.id not in pinned and service_writes_volume(service, name)
+        for task in view.find(Task, "service", service.id)
+    )
 
 
 def _shared_destinations(view: StoreView, placement: VolumePlacement) -> list[Node]:

@@ -6,8 +6,8 @@ This is a three-way merge of what the last deploy declared, what runs now, and w
 2. A rollback also keeps a count that was raised above both declarations.
 3. A count cannot stay if the new definition allows only one task.
 4. A route that the last deploy did not declare stays, unless a deployed service declares its address. It follows the declared
-   routes to another port, and the stack's secrets and configs to their new content. A rollback to before its declaration keeps it.
-5. A renamed service inherits both.
+   routes to another port, and the stack's secrets and configs to their new content. A rollback to before its declaration restores it.
+5. A renamed service inherits both. A removed one loses them, and the deploy names them.
 6. If no revision has the service, nothing counts as declared, so the merge can only keep too much.
 
 The merge changes the specs, and not the project, so a revision records only what was declared. Previews are left out, because their
@@ -16,7 +16,7 @@ group rewrites their routes.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
 from typing import NamedTuple
@@ -58,7 +58,7 @@ class MergedServices(NamedTuple):
     specs: dict[str, ServiceSpec]
     released: dict[str, ServiceSpec]
     notes: list[str]
-    adopted_routes: dict[str, list[str]]
+    adopted_routes: dict[str, list[WebRoute]]
 
 
 def merge_direct_changes(
@@ -82,10 +82,12 @@ def merge_direct_changes(
     for service in merge.others:
         if (spec := merge.release_routes(service)) != service.spec:
             merged.released[service.id] = spec
+    for service in merge.removed:
+        merge.note_lost_changes(service)
     return merged._replace(notes=merge.notes, adopted_routes=merge.adopted_routes)
 
 
-def record_adopted_routes(stack: Stack, adopted_routes: dict[str, list[str]]) -> Stack:
+def record_adopted_routes(stack: Stack, adopted_routes: dict[str, list[WebRoute]]) -> Stack:
     *earlier, current = stack.revisions
     current = replace(current, adopted_routes=current.adopted_routes | adopted_routes)
     return replace(stack, revisions=[*earlier, current])
@@ -96,14 +98,17 @@ def _keeps_direct_changes(view: StoreView, spec: ServiceSpec) -> bool:
 
 
 class _Merge:
-    """`predecessors` has the running service for each deployed key. `others` are those that stay, but are not deployed."""
+    """`predecessors` has the running service for each deployed key. `others` are those that stay, but are not deployed.
+
+    `removed` are those that have no successor.
+    """
 
     def __init__(self, view: StoreView, prepared: PreparedDeployment, vault: Vault, restored: Revision | None) -> None:
         self._view = view
         self._prepared = prepared
         self._restored = restored
         self.notes: list[str] = []
-        self.adopted_routes: dict[str, list[str]] = {}
+        self.adopted_routes: dict[str, list[WebRoute]] = {}
 
         running = stack_services_by_id(view, prepared.name)
         keys = {spec.name.lower(): key for key, spec in prepared.services.items()}
@@ -116,8 +121,12 @@ class _Merge:
                 self.others.append(service)
         self.predecessors |= self._find_renamed(running)
 
+        remaining = {service.id for service in (*self.predecessors.values(), *self.others)}
+        self.removed = [service for service in running.values() if service.id not in remaining]
+
         routed = (service for service in self.others if self._may_lose_route(service))
-        self._declarations = find_last_declarations(view, prepared.name, [*self.predecessors.values(), *routed], vault)
+        compared = [*self.predecessors.values(), *routed, *self.removed]
+        self._declarations = find_last_declarations(view, prepared.name, compared, vault)
 
     def _find_renamed(self, running: dict[str, Service]) -> dict[str, Service]:
         after = {service.id: service for service in self.others}
@@ -156,9 +165,25 @@ class _Merge:
 
         spec = self._merge_count(key, last or Declaration(ServiceSpec()), live, new)
         spec = self._merge_routes(key, last.spec if last else ServiceSpec(), live, spec)
-        if last and (undone := list_undone_changes(self._view, last.spec, live, new.spec)):
+        if last and not last.is_rolled_back and (undone := list_undone_changes(self._view, last.spec, live, new.spec)):
             self._note(key, f"undoing direct changes to {', '.join(undone)}")
         return spec
+
+    def note_lost_changes(self, service: Service) -> None:
+        """Name what a removed service would have kept. It may have been renamed, without anything that shows its successor."""
+        live = service.spec
+        last = self._declarations.get(service.id)
+        if last is None:
+            return
+
+        key = compose_service_key(live.name, live.labels)
+        count = desired_replicas(live.mode) or 0
+        if live.mode.replicated and count > 1 and not (last.has_count or last.spec.autoscale):
+            self._note(key, f"removing its {count} replicas, which were set directly")
+        if routes := self._select_unclaimed(key, _list_direct_routes(last.spec, live)):
+            names = summarize_names([route.host_path for route in routes])
+            advice = "to give one to another service, use `shoal service update --web-add`"
+            self._note(key, f"removing routes that were added directly: {names}; {advice}")
 
     def _merge_count(self, key: str, last: Declaration, live: ServiceSpec, new: Declaration) -> ServiceSpec:
         spec = new.spec
@@ -182,9 +207,11 @@ class _Merge:
         return with_replica_count(spec, count)
 
     def _merge_routes(self, key: str, last: ServiceSpec, live: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
-        direct = _list_direct_routes(last, live, self._find_routes_adopted_since_target(key))
-        if adopted := [route.host_path for route in direct if key in self._claims.get(route.host_path, ())]:
-            self.adopted_routes[key] = adopted
+        direct = _list_direct_routes(last, live)
+        if adopted := [route for route in direct if key in self._claims.get(route.host_path, ())]:
+            self.adopted_routes[key] = [_map_files(route, self._find_file_name) for route in adopted]
+        declared = {route.host_path: route for route in list_own_routes(live) if route not in direct}
+        direct += self._restore_adopted_routes(key, declared)
 
         kept = self._select_unclaimed(key, direct)
         if not kept:
@@ -199,13 +226,31 @@ class _Merge:
             routes.sort(key=lambda route: order[route.host_path])
         return replace(spec, web=routes)
 
-    def _find_routes_adopted_since_target(self, key: str) -> set[str]:
-        """Return the addresses that were direct routes until a revision that this rollback undoes declared them."""
+    def _restore_adopted_routes(self, key: str, declared: Mapping[str, WebRoute]) -> Iterator[WebRoute]:
+        """Yield the direct routes that this rollback's undone revisions replaced, with the settings that they had before."""
         stack = find_stack(self._view, self._prepared.name)
         if self._restored is None or stack is None:
-            return set()
+            return
         undone = (revision for revision in stack.revisions if revision.number > self._restored.number)
-        return {address for revision in undone for address in revision.adopted_routes.get(key, ())}
+        routes = {route.host_path: route for revision in undone for route in revision.adopted_routes.get(key, ())}
+
+        for address, route in routes.items():
+            if address not in declared or key in self._claims.get(address, ()):
+                continue
+            if route == _map_files(declared[address], self._find_file_name):
+                yield declared[address]
+            elif self._has_files(route) and self._can_change(route):
+                yield route
+            else:
+                self._note(key, f"removing the route {address}, because its earlier settings cannot be restored")
+
+    def _has_files(self, route: WebRoute) -> bool:
+        translated = self._prepared.translated
+        secrets = {route.certificate, route.client_ca, route.basic_auth_secret} - {""}
+        secrets -= {request["Name"] for request in translated.secrets.values()}
+        configs = {*route.errors.values()} - {request["Name"] for request in translated.configs.values()}
+        has_secrets = all(self._view.find(Secret, "name", name.lower()) for name in secrets)
+        return has_secrets and all(self._view.find(Config, "name", name.lower()) for name in configs)
 
     def _adapt_routes(
         self, key: str, routes: list[WebRoute], live: ServiceSpec, spec: ServiceSpec, moves: PortMoves
@@ -243,13 +288,11 @@ class _Merge:
                 return file.spec.name
             return id
 
-        return replace(
-            route,
-            certificate=to_name(route.certificate),
-            client_ca=to_name(route.client_ca),
-            basic_auth_secret=to_name(route.basic_auth_secret),
-            errors={status: to_name(id) for status, id in route.errors.items()},
-        )
+        return _map_files(route, to_name)
+
+    def _find_file_name(self, id: str) -> str:
+        file = self._view.get(Secret, id) or self._view.get(Config, id)
+        return file.spec.name if file else id
 
     def release_routes(self, service: Service) -> ServiceSpec:
         """Return the spec of a service that is not deployed, without the direct routes that a deployed one declares."""
@@ -284,8 +327,18 @@ class _Merge:
         return not all(can_share_address(sharing_key, other) for other in self._claims.get(address, {}).values())
 
 
-def _list_direct_routes(last: ServiceSpec, live: ServiceSpec, adopted: Collection[str] = ()) -> list[WebRoute]:
-    declared = {route.host_path for route in list_own_routes(last)} - {*adopted}
+def _map_files(route: WebRoute, convert: Callable[[str], str]) -> WebRoute:
+    return replace(
+        route,
+        certificate=convert(route.certificate),
+        client_ca=convert(route.client_ca),
+        basic_auth_secret=convert(route.basic_auth_secret),
+        errors={status: convert(id) for status, id in route.errors.items()},
+    )
+
+
+def _list_direct_routes(last: ServiceSpec, live: ServiceSpec) -> list[WebRoute]:
+    declared = {route.host_path for route in list_own_routes(last)}
     return [route for route in list_own_routes(live) if route.host_path not in declared]
 
 

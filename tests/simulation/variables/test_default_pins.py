@@ -1,10 +1,13 @@
 """Tests that a Swarm service that is created with one replica stays with its volume."""
 
+import json
+
 import pytest
 from msgspec.structs import replace
 
 from common.model import Node, Service, Task, TaskState
 from common.model.volume_copy import VolumeCopy
+from common.protocol import volume_locations
 from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import PutObject
@@ -21,10 +24,10 @@ def create(laptop: Checkout, options: str = "", mount: str = MOUNT) -> None:
     laptop.cluster.wait(SETTLE_TIME)
 
 
-def find_nodes(laptop: Checkout) -> dict[int, str]:
+def find_nodes(laptop: Checkout, name: str = "db") -> dict[int, str]:
     """Return the ready node on which each slot runs."""
     view = laptop.cluster.world.view
-    tasks = view.find(Task, "service", laptop.service("db")["ID"])
+    tasks = view.find(Task, "service", laptop.service(name)["ID"])
     running = (task for task in tasks if should_task_run(task) and task.status.state is TaskState.RUNNING)
     return {task.slot: task.node_id for task in running if view.get(Node, task.node_id).status.state == "ready"}
 
@@ -180,3 +183,90 @@ def test_down_with_volumes_ends_the_wait_for_a_removed_node(laptop: Checkout) ->
     laptop.cluster.wait(SETTLE_TIME)
     laptop.shoal("up --wait")
     assert find_nodes(laptop).keys() == {1}
+
+
+def test_services_that_are_constrained_to_different_nodes_keep_their_own_volumes(laptop: Checkout) -> None:
+    nodes = dict(zip(("db", "other"), laptop.cluster.nodes, strict=False))
+
+    def create_on_its_node(key: str) -> None:
+        options = f"--mount {MOUNT} --constraint node.id=={nodes[key]}"
+        laptop.shoal(f"service create -d --name shop_{key} {options} db")
+
+    def check_and_remove() -> None:
+        laptop.cluster.wait(SETTLE_TIME)
+        assert {key: find_nodes(laptop, key).get(1) for key in nodes} == nodes
+        assert find_volume_placement(laptop.cluster.world.view, "shop_data").primary == nodes["db"]
+        laptop.shoal("service rm shop_db shop_other")
+        laptop.cluster.wait(SETTLE_TIME)
+
+    services = {
+        key: {"image": "db", "volumes": ["data:/data"], "deploy": {"placement": {"constraints": [f"node.id=={node}"]}}}
+        for key, node in nodes.items()
+    }
+    (laptop.directory / "stack.yaml").write_text(json.dumps({"services": services, "volumes": {"data": {}}}))
+    laptop.shoal("stack deploy -c stack.yaml shop")
+    check_and_remove()
+
+    for key in ("other", "db"):  # Docker's client creates them in any order
+        create_on_its_node(key)
+        laptop.cluster.wait(SETTLE_TIME)
+    check_and_remove()
+
+
+@pytest.mark.parametrize("replicas", [2, 3])
+def test_drain_does_not_replace_the_volume_of_an_added_replica(laptop: Checkout, replicas: int) -> None:
+    create(laptop, "--replicas-max-per-node 1")
+    laptop.shoal(f"service scale -d shop_db={replicas}")
+    laptop.cluster.wait(SETTLE_TIME)
+    added = find_nodes(laptop)
+    old = added.pop(1)
+
+    for availability in ("drain", "active"):
+        laptop.shoal(f"node update --availability {availability} {old}")
+        laptop.cluster.wait(SETTLE_TIME)
+    primary = find_volume_placement(laptop.cluster.world.view, "shop_data").primary
+    assert primary not in added.values()
+    assert find_nodes(laptop) == {1: primary, **added}
+
+
+def test_drain_does_not_replace_the_volume_of_a_constrained_service(laptop: Checkout) -> None:
+    create(laptop)
+    old = find_nodes(laptop)[1]
+    for node in set(laptop.cluster.nodes) - {old}:
+        laptop.shoal(f"service create -d --name shop_{node} --mount {MOUNT} --constraint node.id=={node} db")
+    laptop.cluster.wait(SETTLE_TIME)
+
+    laptop.shoal(f"node update --availability drain {old}")
+    laptop.cluster.wait(SETTLE_TIME)
+    assert find_volume_placement(laptop.cluster.world.view, "shop_data").primary == old
+
+
+def test_status_names_the_removal_of_a_lost_volume_that_no_service_mounts(laptop: Checkout) -> None:
+    create(laptop)
+    laptop.shoal(f"node rm --yes {lose_first_slot(laptop)}")
+    laptop.shoal("service rm shop_db")
+    laptop.cluster.wait(SETTLE_TIME)
+    status = " ".join(laptop.shoal("status", code=1).split())
+    assert "its tasks wait" not in status
+    assert "`shoal volume rm --cluster shop_data`" in status
+
+    laptop.shoal("volume rm --cluster shop_data")
+    laptop.cluster.wait(SETTLE_TIME)
+    assert "shop_data" not in laptop.shoal("status")
+
+
+@pytest.mark.parametrize("is_adopted", [False, True], ids=["removed service", "stack that is down"])
+def test_default_pin_of_a_removed_service_refuses_no_container(laptop: Checkout, is_adopted: bool) -> None:
+    create(laptop)
+    primary = find_nodes(laptop)[1]
+    report(laptop, primary, volumes=["shop_data"], volume_copies={"shop_data": [VolumeCopy(lineage="a", epoch=1)]})
+    laptop.shoal("service rm shop_db")
+    if is_adopted:
+        laptop.write({"compose.yaml": "services: {db: {image: db, volumes: ['data:/data']}}\nvolumes: {data: {}}"})
+        laptop.shoal("up --wait")
+        laptop.shoal("down")
+    laptop.cluster.wait(SETTLE_TIME)
+
+    other = next(node for node in laptop.cluster.nodes if node != primary)
+    remote = laptop.cluster.post(volume_locations.PATH, {"node_id": other, "volumes": ["shop_data"]})
+    assert bool(remote) is is_adopted

@@ -151,6 +151,34 @@ def test_rollback_keeps_a_direct_route_that_the_undone_release_declared(laptop: 
     assert "keeping routes" in deploy(laptop, "3")
 
 
+def test_rollback_restores_the_password_of_a_direct_route(laptop: Checkout) -> None:
+    settings = {"more": "secrets: [users]", "rest": "secrets: {users: {file: users.txt}}"}
+    laptop.write({"users.txt": "ann:first"})
+    deploy(laptop, **settings)
+    laptop.shoal(f"service update --web-add address={CUSTOMER},basic-auth-secret=shop_users shop_web")
+    laptop.write({"users.txt": "ann:second"})
+    deploy(laptop, "2", web=f"{SHOP}, {CUSTOMER}", **settings)
+
+    laptop.shoal("rollback --yes")
+    assert laptop.service()["Spec"]["Web"][1]["Accounts"] == laptop.cluster.get("/secrets/shop_users")["ID"]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_rollback_never_leaves_a_direct_route_without_its_password(laptop: Checkout, is_deleted: bool) -> None:
+    laptop.write({"users.txt": "ann:first"})
+    laptop.shoal("secret create Users users.txt")
+    deploy(laptop)
+    laptop.shoal(f"service update --web-add address={CUSTOMER},basic-auth-secret=Users shop_web")
+    deploy(laptop, "2", web=f"{SHOP}, {CUSTOMER}")
+    if is_deleted:
+        deploy(laptop, "3", web=f"{SHOP}, {CUSTOMER}")
+        laptop.shoal("secret rm Users")
+
+    output = laptop.shoal("rollback --yes --to 1")
+    assert ("removing the route customer.internal" in output) is is_deleted
+    assert ["Accounts" in route for route in laptop.service()["Spec"]["Web"][1:]] == ([] if is_deleted else [True])
+
+
 @pytest.mark.parametrize("command", ["up --wait", "up --wait api"])
 def test_another_service_takes_over_a_direct_route(laptop: Checkout, command: str) -> None:
     deploy(laptop)
@@ -207,6 +235,33 @@ def test_renamed_service_inherits_scaling_and_route(laptop: Checkout) -> None:
     laptop.write({"compose.yaml": f"services: {{app: {{image: app, x-shoal: {{web: '{SHOP}'}}}}}}"})
     laptop.shoal("up --wait")
     assert has_direct_changes(laptop, "app")
+
+
+def test_unrecognized_rename_names_the_lost_scaling_and_route(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app}}"})
+    laptop.shoal("up --wait")
+    add_direct_changes(laptop)
+
+    laptop.write({"compose.yaml": "services: {app: {image: app}}"})
+    assert "removing" not in laptop.shoal("plan app", 2)
+    output = laptop.shoal("up --wait")
+    assert "service web: removing its 3 replicas, which were set directly" in output
+    assert "service web: removing routes that were added directly: customer.internal" in output
+
+
+def test_rollback_of_a_rename_is_not_a_direct_change(laptop: Checkout) -> None:
+    deploy(laptop)
+    for release, code in (("crash", 1), ("crash", 1), ("2", 0)):
+        service = f"image: app, environment: [RELEASE={release}], x-shoal: {{web: '{SHOP}'}}"
+        laptop.write({"compose.yaml": f"services: {{app: {{{service}}}}}"})
+        assert "undoing" not in laptop.shoal("up --wait", code)
+
+
+def test_direct_change_after_a_failed_release_is_named(laptop: Checkout) -> None:
+    deploy(laptop)
+    deploy(laptop, "crash")
+    laptop.shoal("service update --env-add DEBUG=1 shop_web")
+    assert "undoing direct changes to environment.DEBUG\n" in deploy(laptop, "2")
 
 
 @pytest.mark.parametrize("is_during_update", [False, True])
@@ -276,6 +331,16 @@ def test_deploy_user_keeps_the_route_of_an_admin_as_it_is(laptop: Checkout, port
     assert routes(laptop) == {"www.shop": port, "customer": 80}
 
 
+def test_rollback_of_a_deploy_user_keeps_an_unchanged_route_of_an_admin(laptop: Checkout) -> None:
+    deploy(laptop, web="http://www.shop.internal:80")
+    laptop.shoal(ADD_CUSTOMER)
+    deploy(laptop, "2", web=f"http://www.shop.internal:80, {CUSTOMER}")
+
+    result = laptop.cluster.run_command(laptop.directory, ["rollback", "--yes"], None, Caller("ci", DEPLOY, ("shop",)))
+    assert result.code == 0, result.output
+    assert routes(laptop) == {"www.shop": 80, "customer": 80}
+
+
 def test_preview_gets_and_keeps_no_direct_change(laptop: Checkout) -> None:
     deploy(laptop)
     add_direct_changes(laptop)
@@ -314,3 +379,28 @@ def test_revision_of_an_earlier_release_tells_what_was_declared(laptop: Checkout
 
     assert "undoing" not in deploy(laptop, "2")
     assert has_direct_changes(laptop)
+
+
+@pytest.mark.parametrize("release", ["1", "2"])
+def test_declared_route_that_a_service_rollback_restores_is_not_direct(laptop: Checkout, release: str) -> None:
+    deploy(laptop, web=f"{SHOP}, {CUSTOMER}")
+    deploy(laptop, release)
+    laptop.shoal("service rollback shop_web")
+    assert routes(laptop) == {"shop": 80, "customer": 80}
+
+    assert "added directly" not in deploy(laptop, release)
+    assert routes(laptop) == {"shop": 80}
+
+    laptop.shoal(ADD_CUSTOMER)
+    deploy(laptop, release)
+    assert routes(laptop) == {"shop": 80, "customer": 80}
+
+
+def test_direct_route_that_a_service_rollback_restores_stays(laptop: Checkout) -> None:
+    deploy(laptop)
+    deploy(laptop, "2")
+    laptop.shoal(ADD_CUSTOMER)
+    laptop.shoal("service update --detach --web-rm customer.internal shop_web")
+    laptop.shoal("service rollback shop_web")
+    deploy(laptop, "3")
+    assert routes(laptop) == {"shop": 80, "customer": 80}

@@ -18,10 +18,12 @@ from common.model.cluster_backups import REHEARSAL_IS_READ_ONLY
 from common.protocol.backup_api import RESTORED_STATUS
 from common.settings import DaemonSettings
 from common.specs.inner_volumes import describe_missed_paths, format_missed_path_tags
+from worker.engine.container.container import TASK_LABEL
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.peers.client import PeerClient
 from worker.storage.backups.missed_paths import (
+    carry_over_missed_paths,
     describe_incomplete_snapshot,
     find_missed_paths,
     restores_with_inner_volumes,
@@ -94,6 +96,7 @@ class BackupOperations:
     _: KW_ONLY
     recovered_backup_id: Callable[[], str] = lambda: ""
     is_rehearsal: Callable[[], bool] = lambda: False
+    blocks_outbound: Callable[[], bool] = lambda: False
     backup_hooks: BackupHooks = lambda name: nullcontext(True)
     back_up_from_replica: Callable[[str, Target, Sequence[str]], ProgressMessages] | None = None
     on_change: Callable[[], None] = lambda: None
@@ -153,7 +156,7 @@ class BackupOperations:
         tags = format_snapshot_tags(identity, created_at, self.backup_id)
         if self.volumes.has_inner_volumes_label(name):
             tags.append(INNER_VOLUMES_TAG)
-        tags += format_missed_path_tags(await find_missed_paths(self.volumes, name, self.quiescer.find_writers(name)))
+        tags += format_missed_path_tags(await self._find_missed_paths(name, identity.lineage, target))
         if missed := describe_missed_paths(tags):
             yield {"warning": f"the backup of volume {name} {missed}"}
         existing: list[BackupSnapshot] = []
@@ -185,6 +188,11 @@ class BackupOperations:
             async with aclosing(staged.save(self.repository(target), name, tags)) as messages:
                 async for message in messages:
                     yield message
+
+    async def _find_missed_paths(self, name: str, lineage: str, target: Target) -> list[str]:
+        if tasks := [writer for writer in self.quiescer.find_writers(name) if TASK_LABEL in writer.labels]:
+            return await find_missed_paths(self.volumes, name, tasks)
+        return carry_over_missed_paths(await self.repository(target).list_snapshots(name), lineage)
 
     async def ensure_repository(self, target: Target) -> None:
         """Initialize the repository if it does not exist. Raises ShoalError if this node cannot use it."""
@@ -412,7 +420,7 @@ class BackupOperations:
             labels, lineage, epoch = {FIRST_CREATED: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}, "", 0
         if operation:
             labels[RESTORE_ID_LABEL] = operation
-        if restores_with_inner_volumes(self.volumes, snapshot, to):
+        if restores_with_inner_volumes(self.volumes, snapshot, to, self.quiescer.find_writers):
             labels[INNER_VOLUMES_LABEL] = ""
         if warning := describe_incomplete_snapshot(snapshot):
             yield {"warning": warning}
