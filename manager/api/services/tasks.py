@@ -13,6 +13,7 @@ from common.model import Node, Service, Task, TaskState
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.state.lookup import find_object, require_object
+from manager.state.tasks.slots import is_on_lost_node
 from manager.store.base import StoreView, T
 
 FILTERS = ("desired-state", "id", "label", "name", "node", "service", "runtime", "_up-to-date")
@@ -34,7 +35,7 @@ class TasksApi(Endpoints):
         services = _resolve_ids(view, Service, filters.values("service"))
         local_id = self._context.node_id
         nodes = _resolve_ids(view, Node, (local_id if name == "self" else name for name in filters.values("node")))
-        tasks = _candidate_tasks(view, services, nodes)
+        tasks = (task for task in _candidate_tasks(view, services, nodes) if not _is_removed(view, task))
         return http.json_response(
             [serializers.task_json(view, task) for task in tasks if _matches_filters(view, task, filters, nodes)]
         )
@@ -59,6 +60,11 @@ def _candidate_tasks(view: StoreView, services: set[str] | None, nodes: set[str]
     if nodes is not None:
         return [task for id in sorted(nodes) for task in view.find(Task, "node", id)]
     return list(view.all(Task))
+
+
+def _is_removed(view: StoreView, task: Task) -> bool:
+    """Return whether the task is stored only to hold back a later one. Clients that remove a stack wait until it lists no tasks."""
+    return task.is_exclusive and task.desired_state is TaskState.REMOVE and is_on_lost_node(view, task)
 
 
 def _matches_filters(view: StoreView, task: Task, filters: QueryFilters, nodes: set[str] | None) -> bool:
