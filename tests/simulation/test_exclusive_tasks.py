@@ -186,6 +186,20 @@ def test_user_ends_the_wait(command: str, remedy: str) -> None:
     assert [*cluster.containers.values()] == ["node3" if remedy == "repin" else "node2"]
 
 
+@pytest.mark.parametrize("command", ["nothing", "deploy"])
+def test_remedy_does_not_abandon_the_local_data_of_a_writer(command: str) -> None:
+    spec = service(bind("/mnt/nfs/backups"), bind("/srv/rows"), name="db")
+    cluster = SharedCluster(spec)
+    cluster.set_node("node1", state="down")
+    cluster.advance(10)
+    COMMANDS[command](cluster, spec)
+    cluster.advance(30)
+
+    health = cluster.find_health()
+    assert "to continue elsewhere without that data" in health.reason
+    assert "repin" not in find_task_problem(cluster.service("db"), health).remedy
+
+
 @pytest.mark.parametrize(
     "spec",
     [

@@ -29,6 +29,7 @@ from manager.state.services.disruption import describe_sibling_task_wait, find_d
 from manager.state.services.exclusive import describe_exclusive_wait, find_unreachable_awaited_tasks, is_migration
 from manager.state.services.finishing import describe_predecessor_wait
 from manager.state.services.port_conflicts import check_port_reachability
+from manager.state.services.repin import list_local_data
 from manager.state.services.stop_order import describe_stop_wait
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
@@ -263,6 +264,8 @@ def _assess_chain_end(view: StoreView, service: Service, waits: dict[str, str]) 
         return Assessment(CONVERGING, next(iter(waits.values())))
     if state == DEGRADED and _is_restarting_server(view, service):
         cause = Reason.DEPENDENCY_RESTARTING
+    elif cause == Reason.EARLIER_TASK_WAIT:
+        cause = Reason.NODE_DOWN  # repinning a dependent would not end the wait
     return Assessment(DEGRADED, ": ".join([*before, reason]), cause)
 
 
@@ -296,8 +299,15 @@ def _assess_exclusive_wait(view: StoreView, service: Service) -> Assessment | No
         has_own_reason = is_migration(view, service) or pinned_volume_names(
             view, service, task, service.spec.task_template
         )
-        if not (should_task_run(task) and has_own_reason):
-            return Assessment(DEGRADED, describe_exclusive_wait(view, task), Reason.EARLIER_TASK_WAIT)
+        if should_task_run(task) and has_own_reason:
+            continue
+
+        wait = describe_exclusive_wait(view, task)
+        if local := list_local_data(view, service):
+            repin = f"make sure that the node is off, and run `shoal service repin {service.spec.name} NODE`"
+            reason = f"{wait}. The node also has its {local[0]}: to continue elsewhere without that data, {repin}"
+            return Assessment(DEGRADED, reason, Reason.NODE_DOWN)
+        return Assessment(DEGRADED, wait, Reason.EARLIER_TASK_WAIT)
     return None
 
 

@@ -71,6 +71,12 @@ def plan_repin(view: StoreView, name: str, target: Node, source: str = "") -> Re
     return Repin(changes, sorted(names - {""}), stays)
 
 
+def list_local_data(view: StoreView, service: Service) -> list[str]:
+    """Return the host paths and anonymous volumes that repinning the service would leave behind."""
+    pins = _service_pins(view, service)
+    return [data for pin in pins for data in describe_pin_reasons(view, replace(pin, has_ports=False))]
+
+
 def _stop_tasks(view: StoreView, members: Sequence[Service], node_id: str) -> list[Change]:
     tasks = (task for member in members for task in _tasks_on_node(view, member, node_id))
     stops = {task.id: shut_down_task(task, StopReason.REPINNED) for task in tasks}

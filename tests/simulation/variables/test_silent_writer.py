@@ -30,3 +30,10 @@ def lose_node_of_writer(laptop: Checkout) -> None:
 def test_down_returns_and_the_next_writer_still_waits(laptop: Checkout) -> None:
     laptop.shoal("down")
     assert "may still be writing" in laptop.shoal("up -d", code=1)
+
+
+def test_status_suggests_repinning_only_the_writer(laptop: Checkout) -> None:
+    laptop.shoal("up -d --force-recreate", code=1)
+    status = " ".join(laptop.shoal("status", code=1).split())
+    assert "repin shop_db" in status
+    assert "repin shop_web" not in status
