@@ -308,6 +308,18 @@ def test_no_lease_without_a_possible_successor(spec: ServiceSpec, managers: int)
     assert not original.lease_id
 
 
+def test_no_lease_while_all_other_nodes_are_drained() -> None:
+    cluster = SharedCluster(WRITER, managers=3)
+    cluster.set_node("node2", availability="drain")
+    cluster.set_node("node3", availability="drain")
+    cluster.advance(1)
+    assert not cluster.tasks("db")[0].lease_id
+
+    cluster.set_node("node3", availability="active")
+    cluster.advance(1)
+    assert cluster.tasks("db")[0].lease_id
+
+
 def test_no_lease_while_a_manager_is_too_old_to_renew_it() -> None:
     cluster = SharedCluster(WRITER, managers=3)
     node = cluster.view.get(Node, "node3")

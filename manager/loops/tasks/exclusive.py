@@ -4,7 +4,7 @@ A lease stops a healthy task when its node loses the managers. A task therefore 
 
 1. The cluster has three managers, so the loss of one renews it all the same. None of them is too old to renew it.
 2. The task has started, and is no migration.
-3. Another node could run it. The lease of a replicated volume already covers that volume's writers.
+3. Another active node could run it. The lease of a replicated volume already covers that volume's writers.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from common.errors import Conflict
 from common.model import Cluster, Node, Service, SlotPin, Task, TaskState
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.tasks.silence_decision import can_run_elsewhere
+from manager.scheduling.scheduler.eligibility import MOVABLE, TRANSIENT, Eligibility, TaskGroup
+from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.cluster_version import check_cluster_version
 from manager.state.services.dependencies import resolve_dependency
 from manager.state.services.exclusive import is_migration, must_be_exclusive
@@ -133,9 +135,16 @@ def _with_current_marks(view: StoreView, task: Task) -> Task:
 def _choose_lease(view: StoreView, service: Service, task: Task, node: Node) -> str:
     if not _has_started(task) or is_migration(view, service) or not _can_managers_renew_leases(view):
         return ""
-    if not can_run_elsewhere(view, service, task, node):
+    if not can_run_elsewhere(view, service, task, node) or not _has_other_active_node(view, service, task):
         return ""
     return task.lease_id or f"{task.id}.{task.version.index}"
+
+
+def _has_other_active_node(view: StoreView, service: Service, task: Task) -> bool:
+    """Managers are often drained for good. A node that is only down or full counts."""
+    eligibility = Eligibility(TaskGroup(view, task, service.spec.task_template), TRANSIENT | MOVABLE)
+    others = (node for node in view.all(Node) if node.id != task.node_id and node.spec.availability == "active")
+    return any(eligibility.accepts(NodeLoad(node)) for node in others)
 
 
 def _can_managers_renew_leases(view: StoreView) -> bool:
