@@ -359,6 +359,18 @@ def test_migration_fails_after_five_minutes() -> None:
     assert "node node1 is down" in health.reason
 
 
+def test_status_names_the_command_that_ends_the_wait_of_a_migration_on_shared_storage() -> None:
+    cluster = SharedCluster(with_container(MIGRATION, mounts=[bind("/mnt/nfs/uploads")]), APP)
+    cluster.set_node("node1", state="down")
+    cluster.power_off("node1")
+    cluster.advance(600)
+    assert "shoal service repin" in find_task_problem(cluster.service("db"), cluster.find_health()).remedy
+
+    cluster.repin("node3")
+    cluster.advance(10)
+    assert [*cluster.containers.values()] == ["node3"]
+
+
 @pytest.mark.parametrize("returns", [True, False])
 def test_next_migration_waits_for_the_earlier_one(returns: bool) -> None:
     cluster = SharedCluster(MIGRATION, APP)

@@ -26,7 +26,12 @@ from manager.state.services.dependencies import (
     resolve_dependency,
 )
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker, is_task_stuck
-from manager.state.services.exclusive import describe_exclusive_wait, find_unreachable_awaited_tasks, is_migration
+from manager.state.services.exclusive import (
+    describe_exclusive_wait,
+    find_unreachable_awaited_tasks,
+    is_migration,
+    is_sole_writer,
+)
 from manager.state.services.finishing import describe_predecessor_wait
 from manager.state.services.port_conflicts import check_port_reachability
 from manager.state.services.repin import list_local_data
@@ -296,9 +301,8 @@ def _assess_disruption(view: StoreView, service: Service) -> Assessment | None:
 def _assess_exclusive_wait(view: StoreView, service: Service) -> Assessment | None:
     """Report a wait for an exclusive task. One whose volume keeps the service on its node is reported by that volume."""
     for task in find_unreachable_awaited_tasks(view, service):
-        has_own_reason = is_migration(view, service) or pinned_volume_names(
-            view, service, task, service.spec.task_template
-        )
+        has_timeout = is_migration(view, service) and not is_sole_writer(view, service, task)
+        has_own_reason = has_timeout or pinned_volume_names(view, service, task, service.spec.task_template)
         if should_task_run(task) and has_own_reason:
             continue
 
