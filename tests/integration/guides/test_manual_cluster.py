@@ -124,7 +124,7 @@ def test_backup_guide_recovers_from_each_disaster(shared_directory: Path) -> Non
         worker2.kill()
         _reinstall(manager)
         reader.run(STORE_VARIABLES)
-        recovery.run_block("s3.env --key-file offsite.key", offsite)
+        recovery.run_block("volume target add", offsite)
         assert reader.run(READ_NOTE) == "first version\n"
 
 
