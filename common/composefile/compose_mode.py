@@ -11,6 +11,7 @@ from common.compose.dependency_graph import parse_depends_on
 from common.compose.errors import ComposeError
 from common.compose.keys import require_compose_map
 from common.compose.names import COMPOSE_MODE_LABEL, EXTENSION_KEY, SHARED_NETWORK_KEY
+from common.compose.runtime_policy import runtime_policy
 from common.compose.sharing import shares_network
 from common.compose.values import as_bool, as_labels, as_str, as_str_list
 from common.compose.web import is_web_disabled
@@ -116,7 +117,7 @@ def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
 
 def _declares_no_restarts(service: Entry, normalized_deploy: Entry, where: str) -> bool:
     deploy = service.get("deploy") or {}
-    if COMPOSE_MODE_LABEL in as_labels(deploy.get("labels"), f"{where}.labels"):
+    if runtime_policy(as_labels(deploy.get("labels"), f"{where}.labels")).restarts_as_container:
         return False  # it comes from a revision, where the default is written out and a declared policy has `restart`
 
     is_declared = deploy.get("restart_policy") is not None

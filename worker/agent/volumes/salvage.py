@@ -133,7 +133,8 @@ class SalvageVolumes:
             return replace(empty, source=private[planned.volume], volume_options=options)
 
         path = planned.host_path or self._find_plain_volume(planned)
-        if path and await asyncio.to_thread(_can_share, path, allow_directory=empty.read_only):
+        can_share = await asyncio.to_thread(_can_share, path, allow_directory=empty.read_only) if path else False
+        if can_share:
             bind_options = BindOptions(non_recursive=True)
             return Mount(type="bind", source=path, target=empty.target, read_only=True, bind_options=bind_options)
         if planned.host_path and not await asyncio.to_thread(os.path.isdir, path):
