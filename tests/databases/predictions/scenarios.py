@@ -2,11 +2,14 @@
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from pathlib import Path
 from typing import NamedTuple
 
 from tests.databases.life.disturbances.outages import Outages
 from tests.databases.life.disturbances.site import DisturbedSite, Topology
+from tests.databases.predictions.table import Action
 from tests.harness.stop_exceptions import FAILOVER_AFTER, HUNG_DISK_AFTER, SILENT_NODE_GRACE_PERIOD
+from tests.simulation.sole_writer_outages import cut_off_leased_writer, power_off_unleased_writer
 from worker.disk.hangs import PROBE_INTERVAL
 
 # The first server is a manager. The last one is the volume's primary, and the one before it has the replica.
@@ -28,10 +31,30 @@ class Scenario(NamedTuple):
     has_slow_starts: bool = False
 
 
+class SimulatedScenario(NamedTuple):
+    """Runs in virtual time (tests/simulation/test_failure_table.py), because the lab's site has no shared storage."""
+
+    events: list[str]
+    topology: Topology  # the lab's counterpart of the simulated cluster
+    observe: Callable[[Path], dict[Action, float]]  # takes an empty directory; returns the seconds until each action
+
+
+SIMULATED_SCENARIOS = {
+    "leased-writer-is-cut-off": SimulatedScenario(
+        ["The node of a sole writer on shared storage stays down"], THREE_MANAGERS, cut_off_leased_writer
+    ),
+    "unleased-writer-dies": SimulatedScenario(
+        ["The node of such a writer stays down"], TWO_WORKERS, power_off_unleased_writer
+    ),
+}
+
 # The longest come first, so that parallel processes finish together.
 SCENARIOS = {
     "worker-dies": Scenario(
-        ["A worker, or one of three managers, loses power", "The node of a run without retries stays down"],
+        [
+            "A worker, or one of three managers, loses power",
+            "The node of a migration or another run without retries stays down",
+        ],
         TWO_WORKERS,
         lambda outages, site: outages.power_loss(site.members[-1:]),
     ),
