@@ -1,6 +1,8 @@
 """Runs the fencing simulation, and injects its faults."""
 
+from collections.abc import Sequence
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 
@@ -178,3 +180,12 @@ def seconds_until_failover(world: FencingWorld, limit: float) -> float | None:
 
 def about(seconds: float):
     return pytest.approx(seconds, abs=6)  # managers forward heartbeats and run their loops after random delays
+
+
+def start_world(directory: Path, timeouts: Sequence[str]) -> FencingWorld:
+    """Return a world without delays, in which node a has been writing for a while."""
+    world = FencingWorld(1, directory, timeouts)
+    world.max_delay = 0.0
+    simulate(world, 10, faults=False)
+    assert world.workers[0].is_writing
+    return world

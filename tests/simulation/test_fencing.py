@@ -10,7 +10,14 @@ import pytest
 
 from common.model import SECOND
 from tests.simulation import fencing_world
-from tests.simulation.fencing_faults import FaultInjector, about, manager_links, seconds_until_failover, simulate
+from tests.simulation.fencing_faults import (
+    FaultInjector,
+    about,
+    manager_links,
+    seconds_until_failover,
+    simulate,
+    start_world,
+)
 from tests.simulation.fencing_world import NODES, FencingWorld, Worker
 from worker.storage.fencing import guard, suspension
 from worker.storage.fencing.suspension import SuspensionVerdict
@@ -31,15 +38,6 @@ def test_volume_never_has_two_writers(seed: int, tmp_path: Path, monkeypatch: py
     before = sum(world.write_counts.values())
     simulate(world, 5, faults=False)
     assert sum(world.write_counts.values()) > before, "writes must resume once all faults are healed"
-
-
-def start_world(directory: Path, timeouts: Sequence[str]) -> FencingWorld:
-    """Return a world without delays, in which node a has been writing for a while."""
-    world = FencingWorld(1, directory, timeouts)
-    world.max_delay = 0.0
-    simulate(world, 10, faults=False)
-    assert world.workers[0].is_writing
-    return world
 
 
 def cut_primary_from_managers(world: FencingWorld) -> None:

@@ -6,9 +6,16 @@ from pathlib import Path
 import pytest
 
 from manager.loops.volumes import failover_decision
-from tests.simulation.fencing_faults import FAILING, OUTDATED, FaultInjector, about, seconds_until_failover, simulate
+from tests.simulation.fencing_faults import (
+    FAILING,
+    OUTDATED,
+    FaultInjector,
+    about,
+    seconds_until_failover,
+    simulate,
+    start_world,
+)
 from tests.simulation.fencing_world import MANAGERS, NODES, FencingWorld
-from tests.simulation.test_fencing import start_world
 
 pytestmark = pytest.mark.long
 

@@ -12,8 +12,7 @@ from manager.findings.volumes import volume_findings
 from manager.state.volumes.replica_lag import UNREACHABLE_RETRY_DELAY, count_healthy_replicas
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
-from tests.simulation.test_volume_failover import pending_task_error
-from tests.simulation.volumes import SimulatedVolume, volume_service_spec
+from tests.simulation.volumes import SimulatedVolume, pending_task_error, volume_service_spec
 
 
 def deploy(node_count: int, **labels: str) -> SimulatedVolume:

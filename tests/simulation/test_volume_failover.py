@@ -9,10 +9,9 @@ from common.model import Node, Volume, VolumePlacement, VolumeSpec
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.loops.volumes.volume_moves import request_volume_move
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD, replica_shortage_reason
-from manager.state.tasks.slots import is_waiting_for_node
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
-from tests.simulation.volumes import NodeData, SimulatedVolume, volume_service_spec
+from tests.simulation.volumes import NodeData, SimulatedVolume, pending_task_error, volume_service_spec
 
 
 @pytest.fixture
@@ -24,11 +23,6 @@ def volumes() -> SimulatedVolume:
     volume = SimulatedVolume(cluster)
     volume.run_round()
     return volume
-
-
-def pending_task_error(volumes: SimulatedVolume) -> str:
-    (task,) = [task for task in volumes.cluster.tasks("db") if not task.node_id or is_waiting_for_node(task)]
-    return task.node_wait_reason or task.status.err
 
 
 def test_volume_has_replicas_on_other_nodes(volumes: SimulatedVolume) -> None:

@@ -19,6 +19,7 @@ from common.model import (
 from common.model.service import Replicated
 from common.model.shared import Mount, VolumeOptions
 from common.model.volume_placement import MOVE_READY, ReplicaLag, VolumeMoveReport
+from manager.state.tasks.slots import is_waiting_for_node
 from manager.state.volumes.volumes import task_mounts_volume
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
@@ -147,3 +148,8 @@ class SimulatedVolume:
     def is_ready(self, id: str) -> bool:
         node = self.cluster.view.get(Node, id)
         return node is not None and node.status.state == "ready"
+
+
+def pending_task_error(volumes: SimulatedVolume) -> str:
+    (task,) = [task for task in volumes.cluster.tasks("db") if not task.node_id or is_waiting_for_node(task)]
+    return task.node_wait_reason or task.status.err

@@ -7,14 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 from common.errors import ShoalError
+from tests.harness import replication_testbed
+from tests.harness.replication import make_writer
+from tests.harness.replication_testbed import ReplicationTestbed
 from tests.harness.wait import eventually
-from tests.integration.volumes import test_replication
-from tests.integration.volumes.test_replication import ReplicationTestbed
-from tests.unit.worker.storage.replication.test_sync_groups import make_writer
 from worker.storage.replication.delivery import VolumeReplicaClient
 from worker.storage.replication.replica_store import ReplicaSyncCommit
 
-testbed = test_replication.testbed
+testbed = replication_testbed.testbed
 VOLUMES = ("data", "wal")
 
 

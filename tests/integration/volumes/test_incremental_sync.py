@@ -8,17 +8,17 @@ from tempfile import TemporaryDirectory, mkdtemp
 import pytest
 
 from common.errors import ShoalError
+from tests.harness import replication_testbed
 from tests.harness.filesystems import MIB, mounted_filesystem
+from tests.harness.replication_testbed import ReplicationTestbed
 from tests.harness.wait import eventually
-from tests.integration.volumes import test_replication
-from tests.integration.volumes.test_replication import ReplicationTestbed
 from tests.unit.worker.storage.replication.replica_pair import describe_tree
 from worker.storage.replication import change_check, shadow_policy
 from worker.storage.replication.child_client import VolumeScannerProcess, VolumeScanPassResult
 from worker.storage.replication.delivery import VolumeReplicaClient
 from worker.volumes.epoch_record import read_epoch_record
 
-testbed = test_replication.testbed
+testbed = replication_testbed.testbed
 
 
 @pytest.fixture(scope="module")

@@ -11,16 +11,16 @@ import pytest
 from common.errors import Unavailable
 from common.model import Target
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_READY
+from tests.harness import replication_testbed
 from tests.harness.filesystems import MIB
+from tests.harness.replication_testbed import ReplicationTestbed
 from tests.harness.wait import eventually
-from tests.integration.volumes import test_replication
-from tests.integration.volumes.test_replication import ReplicationTestbed
 from tests.unit.worker.storage.replication.replica_pair import describe_tree
 from worker.storage.backups import staging
 from worker.storage.backups.repository import BackupRepository
 from worker.storage.replication.delivery import VolumeReplicaClient
 
-testbed = test_replication.testbed
+testbed = replication_testbed.testbed
 EVERY = 10**8  # ns
 
 

@@ -1,18 +1,15 @@
 """Tests that `docker stop` holds a container of a `shoal up` service, and what ends the hold."""
 
 import pytest
-from msgspec.structs import replace
 
 from cli.api.errors import ApiError
 from common.model import Task, TaskState, VolumePlacement
-from common.protocol import task_start, volume_locations
-from common.reasons import Reason
-from manager.state.tasks.slots import should_task_run
+from common.protocol import volume_locations
 from manager.state.tasks.specs import task_spec
-from manager.store.base import PutObject
 from tests.simulation.sequences.world import NODES
 from tests.simulation.shutdowns import edit_node
 from tests.simulation.variables.checkout import Checkout
+from tests.simulation.variables.containers import docker_start, docker_stop, live_tasks, read_status
 
 
 def define(replicas: int = 1, image: str = "app", web: str = "app", placement: str = "{}") -> dict[str, str]:
@@ -31,30 +28,6 @@ def deploy(laptop: Checkout, replicas: int = 1) -> list[Task]:
     laptop.write(define(replicas))
     laptop.shoal("up --wait")
     return live_tasks(laptop)
-
-
-def live_tasks(laptop: Checkout, name: str = "db") -> list[Task]:
-    tasks = laptop.cluster.world.view.find(Task, "service", laptop.service(name)["ID"])
-    return sorted(filter(should_task_run, tasks), key=lambda task: task.slot)
-
-
-def read_status(laptop: Checkout) -> str:
-    return " ".join(laptop.shoal("status").split())
-
-
-def docker_stop(laptop: Checkout, *tasks: Task, state: TaskState = TaskState.FAILED) -> None:
-    world = laptop.cluster.world
-    for task in tasks:
-        current = world.view.get(Task, task.id)
-        status = replace(current.status, state=state, timestamp=world.now).with_reason(Reason.STOPPED_BY_USER)
-        world.commit(PutObject(replace(current, status=status)))
-    laptop.cluster.wait(60)
-
-
-def docker_start(laptop: Checkout, task: Task) -> None:
-    for _ in range(2):  # a node repeats the request
-        laptop.cluster.post(task_start.PATH.format(id=task.service_id, task=task.id), None)
-    laptop.cluster.wait(10)
 
 
 @pytest.mark.parametrize("state", [TaskState.COMPLETE, TaskState.FAILED])

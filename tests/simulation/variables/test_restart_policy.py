@@ -7,7 +7,7 @@ from common.model import Service, TaskState
 from manager.state.tasks.default_restart import can_restart_by_default
 from manager.store.base import PutObject
 from tests.simulation.variables.checkout import Checkout
-from tests.simulation.variables.test_held_containers import live_tasks, read_status
+from tests.simulation.variables.containers import live_tasks, read_status
 
 
 def deploy(laptop: Checkout, keys: str = "") -> None:

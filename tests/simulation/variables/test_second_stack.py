@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.simulation.variables.checkout import Checkout
-from tests.simulation.variables.test_held_containers import docker_start, docker_stop, live_tasks
+from tests.simulation.variables.containers import docker_start, docker_stop, live_tasks
 
 DATABASE = {"image": "postgres", "volumes": ["data:/data"]}
 VOLUMES = {"data": {"name": "rows"}}

@@ -56,8 +56,8 @@ async def test_error_code_is_sent_and_outranks_the_message():
 @pytest.mark.parametrize("is_updated", [False, True])
 @pytest.mark.parametrize(("copies", "cause"), [("1", Reason.VOLUME_FAILOVER), ("0", Reason.NODE_DOWN)])
 def test_only_a_failover_is_a_volume_wait(copies, cause, is_updated, monkeypatch):
-    for module in ("tasks.scheduler", "tasks.silence_decision"):
-        monkeypatch.setattr(f"manager.loops.{module}.explain_volume_pinning", lambda *_: "reworded")
+    for module in ("scheduling.scheduler.eligibility", "loops.tasks.silence_decision"):
+        monkeypatch.setattr(f"manager.{module}.explain_volume_pinning", lambda *_: "reworded")
     cluster = Simulation()
     cluster.add_node("one")
     cluster.add_node("two")

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from common.errors import Conflict, NoSpace
+from tests.harness.replication import SimulatedCrash, stream_file
 from tests.unit.worker.storage.replication.replica_pair import ReplicaPair
-from tests.unit.worker.storage.replication.test_replica_store import SimulatedCrash, stream_file
 from worker.storage.replication import child, replica_store, scanner
 from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.job_types import ReplicaJob

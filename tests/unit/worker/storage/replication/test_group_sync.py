@@ -16,11 +16,10 @@ from common.model import VolumePlacement, VolumePlacementSpec
 from common.model.volume_placement import SEPARATE_FOR_PAUSE, SEPARATE_FOR_VERSION
 from common.settings import DaemonSettings
 from tests.harness import warm
+from tests.harness.replication import make_writer, stream_file
 from tests.harness.serving import background_tasks
 from tests.harness.storage import create_quiescer
 from tests.harness.wait import eventually
-from tests.unit.worker.storage.replication.test_replica_store import stream_file
-from tests.unit.worker.storage.replication.test_sync_groups import make_writer
 from worker.host.events import EventBus
 from worker.storage.replication import sync_groups
 from worker.storage.replication.delivery import VolumeReplicaClient

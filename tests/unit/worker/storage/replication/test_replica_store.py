@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
+from tests.harness.replication import SimulatedCrash, stream_file
 from tests.unit.worker.storage.replication.replica_pair import ReplicaPair, describe_tree
 from worker.storage.replication import child, replica_store, steps
 from worker.storage.replication.child_client import ReplicationHelperPool
@@ -20,10 +21,6 @@ OLD, NEW = (
 )
 
 
-async def stream_file(segment: Path) -> AsyncIterator[bytes]:
-    yield segment.read_bytes()
-
-
 async def send_snapshot(store: VolumeReplicaStore, passes: list[list[Path]], metadata: ReplicaMetadata) -> None:
     await store.prepare_for_sync("data")
     segments = [segment for segments in passes for segment in segments]
@@ -31,10 +28,6 @@ async def send_snapshot(store: VolumeReplicaStore, passes: list[list[Path]], met
         await store.add_segment("data", metadata.id, number, segment.stat().st_size, stream_file(segment))
     ends = [sum(map(len, passes[: end + 1])) for end in range(len(passes))]
     await store.commit("data", metadata.id, ReplicaSyncCommit(metadata=metadata, passes=ends))
-
-
-class SimulatedCrash(Exception):
-    pass
 
 
 def crash_before(function: Callable[..., Any]) -> Callable[..., Any]:

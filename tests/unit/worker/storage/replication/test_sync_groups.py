@@ -5,17 +5,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import ContainerSpec, Task, TaskSpec, TaskState, VolumePlacement, VolumePlacementSpec
-from common.model.shared import Mount
+from common.model import VolumePlacement, VolumePlacementSpec
 from common.model.volume_placement import SEPARATE_FOR_COST, SEPARATE_FOR_PAUSE
+from tests.harness.replication import make_writer
 from worker.storage.replication.schedule import VolumeSyncCost
 from worker.storage.replication.sync_groups import SEPARATION_SECONDS, SyncGrouping
-
-
-def make_writer(*sources: str, read_only: str = "") -> Task:
-    mounts = [Mount(type="volume", source=name, target=f"/{name}", read_only=name == read_only) for name in sources]
-    spec = TaskSpec(container_spec=ContainerSpec(mounts=mounts))
-    return Task(id="-".join(sources), slot=1, spec=spec, desired_state=TaskState.RUNNING)
 
 
 def make_placements(*names: str) -> dict[str, VolumePlacement]:
