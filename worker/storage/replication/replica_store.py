@@ -8,7 +8,7 @@ Updates are crash-atomic: a sync is fully on disk before any of it is applied, a
 no previous snapshot to protect, so its segments are applied as they arrive.
 
 The replicas of a sync group change together. Each stages its commit as staged.json. The first one's file also lists the others, and
-renaming it to commit.json commits them all. The others are renamed before any is applied, or else by the next `load`.
+renaming it to commit.json commits them all. The others are renamed before any is applied, or else by `load` or `recover`.
 """
 
 from __future__ import annotations
@@ -117,11 +117,15 @@ class VolumeReplicaStore:
                     self._replicas[path.name] = None
                     self.load_errors[path.name] = f"the replica is unreadable and must be rebuilt: {error}"
 
-    def _finish_group_commits(self) -> None:
+    def _finish_group_commits(self, name: str = "") -> None:
+        """Commit the other members of each committed group, or only of the groups that include this volume."""
         for record in self._directory.glob(f"[!.]*/{_SYNC_DIR_PREFIX}*/{_COMMIT_FILE}"):
             commit = _read_commit(record.parent)
-            for member in commit.others if commit else ():
-                with suppress(FileNotFoundError):  # it was renamed before the crash
+            others = commit.others if commit else []
+            if name and name not in (record.parents[1].name, *(member.volume for member in others)):
+                continue  # its commit may be in progress
+            for member in others:
+                with suppress(FileNotFoundError):  # it was renamed already
                     _mark_committed(self._sync_dir(member.volume, member.run))
 
     async def _load_replica(self, path: Path) -> None:
@@ -169,6 +173,8 @@ class VolumeReplicaStore:
 
     async def replay_committed_syncs(self, name: str) -> ReplicaMetadata | None:
         """Like `recover`, but keep a sync that is still arriving."""
+        if self._sync_dirs(name):
+            await run_in_thread_shielded(self._finish_group_commits, name)
         for sync_dir in self._sync_dirs(name):
             if (sync_dir / _COMMIT_FILE).exists():
                 await self._apply_sync(name, sync_dir)
@@ -288,8 +294,12 @@ class VolumeReplicaStore:
             for member, sync_dir in zip(members, commits, strict=True):
                 await self._apply_sync(member.volume, sync_dir)
         except BaseException:
+            is_group_committed = _read_commit(next(iter(commits))) is not None
             for member in members:
-                self._load_unapplied_commit(member.volume)
+                if is_group_committed:  # even if its own rename has failed
+                    self._replicas[member.volume] = member.metadata
+                else:
+                    self._load_unapplied_commit(member.volume)
             raise
 
     async def adopt_index(

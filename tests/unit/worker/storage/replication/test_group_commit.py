@@ -1,5 +1,6 @@
 """The replicas of a sync group all hold the old snapshot or all hold the new one, wherever their node crashes."""
 
+import errno
 import os
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -150,3 +151,28 @@ async def test_no_replica_changes_if_one_has_discarded_its_part(tmp_path: Path) 
     with pytest.raises(Conflict, match="the sync of volume wal was interrupted"):
         await sender.commit(commit)
     assert await sender.recover_contents() == {"old"}
+
+
+@pytest.mark.parametrize("order", [VOLUMES, VOLUMES[::-1]], ids=["first member first", "first member last"])
+@pytest.mark.parametrize("failing", VOLUMES)
+async def test_failed_rename_leaves_one_moment_without_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str, order: tuple[str, ...]
+) -> None:
+    def rename(source: Path, target: Path, rename: Callable[..., None] = os.rename) -> None:
+        if Path(target).match(f"{failing}/*/commit.json"):
+            raise OSError(errno.EIO, "Input/output error")
+        rename(source, target)
+
+    sender = GroupSender(tmp_path)
+    await sender.commit(await sender.stage("old"))
+    commit = await sender.stage("new")
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "rename", rename)
+        with pytest.raises(OSError, match="Input/output error"):
+            await sender.commit(commit)
+
+    expected = {"old" if failing == VOLUMES[0] else "new"}
+    assert sender.reported_snapshots() == expected
+    for name in order:
+        await sender.store.recover(name)
+    assert await sender.recover_contents() == expected
