@@ -158,11 +158,15 @@ class ReplicaLag(Spec, frozen=True, kw_only=True):
     - `at`: the replica may lack all writes from its snapshot until this time, or none if it is EPOCH. Both are on the primary's clock.
     - `is_failing`: its syncs have failed for longer than an outage of the primary would explain, and none has succeeded since.
     - `is_unreachable`: they fail because its node does not respond to the primary.
+    - `booted_at`: when the primary's host booted, if this daemon has not synced the replica yet. Otherwise EPOCH.
+    - `earlier_seconds`: set by the managers, to the lag that was last reported before `booted_at`.
     """
 
     at: datetime = EPOCH
     is_failing: bool = False
     is_unreachable: bool = False
+    booted_at: datetime = EPOCH
+    earlier_seconds: float = 0.0
 
 
 class VolumeState(Spec, frozen=True, kw_only=True):

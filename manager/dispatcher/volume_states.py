@@ -14,6 +14,7 @@ from common.aio.timeouts import wait_event
 from common.model import Node, VolumePlacement, VolumeState
 from manager.state.backups.backup_holders import update_backups_by_node
 from manager.state.lookup import node_name
+from manager.state.volumes.replica_lag import with_earlier_lags
 from manager.state.volumes.volume_losses import record_diverged_replicas, record_killed_writer
 from manager.state.volumes.volumes import last_backup_time
 from manager.store.base import PutObject, Store, StoreView
@@ -95,7 +96,9 @@ def volume_placement_changes(view: StoreView, batch: Mapping[StateKey, VolumeSta
         if placement := by_name.get(name):
             states = updated.setdefault(name, dict(placement.states))
             states.pop(node_id, None)
-            if state != VolumeState() or node_id == placement.primary:
+            if node_id == placement.primary:
+                states[node_id] = with_earlier_lags(placement, state)
+            elif state != VolumeState():
                 states[node_id] = state
     return [
         PutObject(_apply_states(view, by_name[name], states))

@@ -1,5 +1,7 @@
 """Tests what the managers do about a replica that its primary cannot sync: they bound a failover's loss, and replace the replica."""
 
+from datetime import timedelta
+
 import pytest
 from msgspec.structs import replace
 
@@ -7,12 +9,14 @@ from common.model import EPOCH, Node, VolumeState
 from common.model.volume_placement import ReplicaLag
 from common.protocol.checkup import ERROR
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
+from manager.dispatcher.volume_states import volume_placement_changes
 from manager.findings.finding import Kind
 from manager.findings.volumes import volume_findings
-from manager.state.volumes.replica_lag import UNREACHABLE_RETRY_DELAY, count_healthy_replicas
+from manager.state.volumes.replica_lag import UNREACHABLE_RETRY_DELAY, count_healthy_replicas, reported_lag
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import SimulatedVolume, pending_task_error, volume_service_spec
+from worker.storage.replication.lag import ReplicaLagTracker
 
 
 def deploy(node_count: int, **labels: str) -> SimulatedVolume:
@@ -99,6 +103,44 @@ def test_old_snapshot_without_a_report_fails_over_on_time() -> None:
     volume.cluster.advance(3600)
     volume.cluster.set_node(before.primary, state="down")
     assert [primary_after(volume, 61)] == before.replicas
+
+
+def boot_primary(volume: SimulatedVolume, *, downtime: int, uptime: int) -> None:
+    """Report the lags of a primary that was off for a while, and has completed no sync since."""
+    cluster = volume.cluster
+    cluster.advance(downtime)
+    tracker = ReplicaLagTracker()
+    tracker.set_placement(volume.placement, 0, cluster.now)
+    for now in range(0, uptime + 1, 10):
+        tracker.update(volume.placement, now, cluster.now, unreachable=(), failed=())
+        state = VolumeState(epoch=volume.placement.epoch, replica_lags=tracker.report)
+        cluster.commit(*volume_placement_changes(cluster.view, {(volume.placement.primary, volume.name): state}))
+        cluster.advance(10)
+
+
+@pytest.mark.parametrize(
+    ("failing", "uptimes", "fails_over"),
+    [(0, [20], True), (0, [20, 20], True), (0, [240], False), (0, [120, 120], False), (240, [0], False)],
+)
+def test_downtime_of_the_primary_does_not_count_as_lost_writes(
+    failing: int, uptimes: list[int], fails_over: bool
+) -> None:
+    volume = deploy(2)
+    primary, replica = fail_syncs(volume, failing)
+    for uptime in uptimes:
+        boot_primary(volume, downtime=3600, uptime=uptime)
+    assert reported_lag(volume.placement, replica) < timedelta(minutes=5)
+
+    volume.cluster.set_node(primary, state="down")
+    assert primary_after(volume, 310) == (replica if fails_over else primary)
+
+
+def test_uptime_of_a_promoted_node_does_not_limit_the_lag() -> None:
+    volume = deploy(2)
+    before = volume.placement
+    report(volume, before.primary, before.states[before.replicas[0]])  # its state as a replica
+    boot_primary(volume, downtime=3600, uptime=20)
+    assert reported_lag(volume.placement, before.replicas[0]) >= timedelta(hours=1)
 
 
 def test_volume_without_writes_needs_no_user() -> None:

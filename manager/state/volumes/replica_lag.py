@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
+from msgspec.structs import replace
+
 from common.model import EPOCH, Node, VolumePlacement, VolumeState
 from common.model.volume_placement import ReplicaLag
 from manager.state.lookup import node_name
@@ -23,9 +25,32 @@ def find_lag_report(placement: VolumePlacement, node_id: str) -> ReplicaLag:
 
 
 def reported_lag(placement: VolumePlacement, node_id: str) -> timedelta:
-    """Return the period whose writes the node's replica may lack. Unlike the age of its snapshot, it does not grow by itself."""
+    """Return the period whose writes the node's replica may lack. Unlike the age of its snapshot, it does not grow by itself.
+
+    Nothing was written while the primary's host was off.
+    """
+    report = find_lag_report(placement, node_id)
     taken_at = placement.states.get(node_id, VolumeState()).taken_at
-    return max(find_lag_report(placement, node_id).at - taken_at, timedelta())
+    uptime = report.at - report.booted_at + timedelta(seconds=report.earlier_seconds)
+    return max(min(report.at - taken_at, uptime), timedelta())
+
+
+def with_earlier_lags(placement: VolumePlacement, state: VolumeState) -> VolumeState:
+    """Return the primary's new state, with the lags that it had reported before its reboot and has forgotten since."""
+    previous = placement.states.get(placement.primary, VolumeState())
+    was_primary = previous.epoch == state.epoch and previous.taken_at == EPOCH
+
+    lags = {}
+    for node_id, lag in state.replica_lags.items():
+        earlier = previous.replica_lags.get(node_id, ReplicaLag())
+        if lag.booted_at == earlier.booted_at:
+            seconds = earlier.earlier_seconds
+        elif was_primary:
+            seconds = reported_lag(placement, node_id).total_seconds()
+        else:
+            seconds = (lag.at - placement.states.get(node_id, VolumeState()).taken_at).total_seconds()
+        lags[node_id] = replace(lag, earlier_seconds=seconds)
+    return replace(state, replica_lags=lags)
 
 
 def is_replica_outdated(placement: VolumePlacement, node_id: str) -> bool:

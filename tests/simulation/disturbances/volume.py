@@ -148,7 +148,7 @@ class NodeVolumes:
                 if placement := volume.own_placement:
                     unreachable = self._unreachable.intersection(placement.replicas)
                     wall_time = self._loop.wall_time()
-                    volume.lags.update(placement, self._loop.now, wall_time, unreachable=unreachable, has_error=False)
+                    volume.lags.update(placement, self._loop.now, wall_time, unreachable=unreachable, failed=())
                     self.report()
 
     def _drop_obsolete_data(self, volumes: Iterable[NodeVolume]) -> None:

@@ -8,7 +8,9 @@ from __future__ import annotations
 import math
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
 
 from common.model import EPOCH, VolumePlacement
 from common.model.volume_placement import ReplicaLag
@@ -25,7 +27,7 @@ _REFRESH_RATIO = 0.1  # of the lag
 
 @dataclass
 class _Replica:
-    """`synced_at` is the start of the last successful sync, or of the tracking. All times are monotonic seconds."""
+    """`synced_at` is the start of the last successful sync, or of the tracking. All times are seconds since boot."""
 
     synced_at: float
     has_synced: bool = False
@@ -47,7 +49,8 @@ class ReplicaLagTracker:
         A replica is reported until its first sync, because it may have fallen behind before this daemon started.
         """
         node_ids = {*placement.replicas, *placement.states} - {placement.primary} if placement else set()
-        added = dict.fromkeys(node_ids - self._replicas.keys(), ReplicaLag(at=wall_time))
+        unsynced = ReplicaLag(at=wall_time, booted_at=wall_time - timedelta(seconds=now))
+        added = dict.fromkeys(node_ids - self._replicas.keys(), unsynced)
         self.report = {id: lag for id, lag in self.report.items() if id in node_ids} | added
         self._replicas = {id: self._replicas.get(id) or _Replica(now, refreshed_at=now) for id in node_ids}
 
@@ -72,7 +75,7 @@ class ReplicaLagTracker:
         wall_time: datetime,
         *,
         unreachable: Container[str],
-        has_error: bool,
+        failed: Container[str],
         signature: DirectoryTreeSignature | None = None,
     ) -> bool:
         """Refresh the report, and return whether it has changed. `signature` is the volume's current one, if it is known."""
@@ -92,8 +95,8 @@ class ReplicaLagTracker:
 
             pending = now - replica.pending_since
             is_unreachable = node_id in unreachable and pending >= OVERDUE_AFTER
-            is_failing = previous.is_failing or is_unreachable or (has_error and pending >= FAILING_AFTER)
-            report[node_id] = ReplicaLag(at=written_at, is_failing=is_failing, is_unreachable=is_unreachable)
+            is_failing = previous.is_failing or is_unreachable or (node_id in failed and pending >= FAILING_AFTER)
+            report[node_id] = replace(previous, at=written_at, is_failing=is_failing, is_unreachable=is_unreachable)
 
         has_changed = report != self.report
         self.report = report

@@ -781,6 +781,7 @@ class VolumeReplicator:
             failed = group.failed_replicas
             message = describe_failure(error)
 
+        group.missed_replicas = {*(node_ids if sync_error else failed)} - group.deferred_replicas
         for placement in members:
             if placement.move_target in node_ids and placement.move_target not in group.deferred_replicas:
                 self._report_move_phase(placement, move_phase_after_sync(failed.get(placement.move_target), sync_error))
@@ -863,12 +864,13 @@ class VolumeReplicator:
             with suppress(ShoalError, OSError):  # the volume then counts as changed
                 signature = await asyncio.to_thread(compute_tree_signature, Path(self._volumes.get(name).mountpoint))
 
+        group = self._grouping.get(name)
         if state.lags.update(
             placement,
             time.monotonic(),
             datetime.now(UTC),
-            unreachable=self._grouping.get(name).unreachable_replicas,
-            has_error=bool(self._describe_errors(name)),
+            unreachable=group.unreachable_replicas,
+            failed={*group.missed_replicas, *group.catch_up_errors},
             signature=signature,
         ):
             self.changed.set()

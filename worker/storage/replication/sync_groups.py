@@ -1,7 +1,7 @@
 """Decides which volumes are synced together, so that a task finds them at one moment after a failover. It has no clock and no I/O.
 
 1. Volumes form a sync group if a task writes to them, and they have the same nodes and `every`, `pause: on` and no hooks. Any other
-   volume is a group of one.
+   volume is a group of one. A job groups only volumes that no service writes to, so that its runs do not interrupt other syncs.
 2. A volume that has no writer at the moment keeps its group, because the last writes of a stopped task must arrive together too.
 3. A group is separated if its pause reaches the limit, or if the budgets keep allowing it only rare syncs (schedule.py).
 4. It is joined again after SEPARATION_SECONDS at the earliest, once its volumes together cost at most half of those limits.
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -42,6 +42,7 @@ class SyncGroup:
     commits_groups: dict[str, bool] = field(default_factory=dict)
     failed_replicas: dict[str, Exception] = field(default_factory=dict)  # of the last attempt
     deferred_replicas: set[str] = field(default_factory=set)  # likewise; their catch-ups report the result
+    missed_replicas: set[str] = field(default_factory=set)  # those that the last finished attempt failed to update
     catch_ups: CatchUpGroup | None = None  # while the sync loop runs
     catch_up_errors: dict[str, str] = field(default_factory=dict)  # until the replica is updated
     unreachable_replicas: Container[str] = ()  # which the sync loop keeps current
@@ -76,15 +77,17 @@ class SyncGrouping:
         self._separations: dict[VolumeNames, _Separation] = {}
         self._groups: dict[VolumeNames, SyncGroup] = {}
 
-    def update(self, placements: Mapping[str, VolumePlacement], tasks: Iterable[Task]) -> None:
+    def update(self, placements: Mapping[str, VolumePlacement], tasks: Collection[Task]) -> None:
         """Regroup the volumes of `placements`, which is keyed by name."""
-        written_with = defaultdict[str, set[str]](set)
-        for task in tasks:
-            written = _find_written_volumes(task)
-            for name in written:
-                written_with[name] |= written
+        by_services = _link_written_volumes(
+            task for task in tasks if task.desired_state.order <= TaskState.RUNNING.order
+        )
+        by_jobs = _link_written_volumes(task for task in tasks if task.desired_state is TaskState.COMPLETE)
+        for name in by_jobs:
+            by_jobs[name] |= self._written_with.get(name, set())  # a stopped service's group stays whole
+        written_with = self._written_with | by_jobs | by_services
         self._placements = placements
-        self._written_with = {name: written_with[name] or self._written_with.get(name, set()) for name in placements}
+        self._written_with = {name: written_with.get(name, set()) for name in placements}
 
         self._related = {}
         for name in placements:
@@ -151,8 +154,18 @@ class SyncGrouping:
         return "" if is_supported else SEPARATE_FOR_VERSION
 
 
+def _link_written_volumes(tasks: Iterable[Task]) -> dict[str, set[str]]:
+    """Return, for each volume that these tasks write to, all volumes of its writers."""
+    written_with = defaultdict[str, set[str]](set)
+    for task in tasks:
+        written = _find_written_volumes(task)
+        for name in written:
+            written_with[name] |= written
+    return written_with
+
+
 def _find_written_volumes(task: Task) -> set[str]:
-    if task.spec is None or task.spec.container_spec is None or task.desired_state.order > TaskState.RUNNING.order:
+    if task.spec is None or task.spec.container_spec is None:
         return set()
     mounts = (mount for mount in task.spec.container_spec.mounts if mount.type == "volume" and not mount.read_only)
     return {SLOT_TEMPLATE.sub(str(task.slot), mount.source) for mount in mounts}

@@ -21,7 +21,7 @@ from tests.harness.serving import background_tasks
 from tests.harness.storage import create_quiescer
 from tests.harness.wait import eventually
 from worker.host.events import EventBus
-from worker.storage.replication import sync_groups
+from worker.storage.replication import lag, sync_groups
 from worker.storage.replication.delivery import VolumeReplicaClient
 from worker.storage.replication.receiver import ReplicaStateResponse
 from worker.storage.replication.replica_store import ReplicaSyncCommit
@@ -256,3 +256,26 @@ async def test_final_syncs_of_a_shutdown_share_one_commit(cluster: Cluster) -> N
     assert await cluster.read_replicas() == [cluster.counter] * 2
     assert [method for method, _, _ in cluster.requests].count("commit") == 1
     assert times == [cluster.nodes["b"].volume_states()[name].taken_at for name in VOLUMES]
+
+
+async def test_error_of_one_replica_does_not_mark_a_long_catch_up_as_failing(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail_commit_on_b(*step: str) -> None:
+        if step[:2] == ("commit", "b"):
+            raise Unavailable("the disk is full")
+
+    async def fetch_forever(*_: object) -> None:
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(lag, "OVERDUE_AFTER", 0)
+    monkeypatch.setattr(lag, "FAILING_AFTER", 0)
+    monkeypatch.setattr(DirectClient, "fetch_manifest", fetch_forever)
+    cluster.on_step = fail_commit_on_b
+    cluster.assign(replicas=["b", "c"])
+    async with background_tasks(cluster.primary._run_volume_tasks()):
+        await eventually(lambda: cluster.primary.volume_states()["data"].error)
+        await cluster.primary._update_lags(cluster.placements["data"])
+
+    lags = cluster.primary.volume_states()["data"].replica_lags
+    assert {id: each.is_failing for id, each in lags.items()} == {"b": True, "c": False}

@@ -31,7 +31,7 @@ class Primary:
         self.lags.record_attempt(["b"], self.now)
         self.lags.record_success(["b"], self.now, signature)
 
-    def wait(self, seconds: float, unreachable=(), has_error=False, signature=None) -> None:
+    def wait(self, seconds: float, unreachable=(), failed=(), signature=None) -> None:
         for _ in range(int(seconds / LAG_POLL_INTERVAL)):
             self.now += LAG_POLL_INTERVAL
             self.report_count += self.lags.update(
@@ -39,13 +39,13 @@ class Primary:
                 self.now,
                 self.wall_time,
                 unreachable=unreachable,
-                has_error=has_error,
+                failed=failed,
                 signature=signature,
             )
 
     def fail(self, seconds: float, **conditions) -> None:
         self.lags.record_attempt(["b"], self.now)
-        self.wait(seconds, has_error=True, **conditions)
+        self.wait(seconds, failed=["b"], **conditions)
 
 
 @pytest.fixture

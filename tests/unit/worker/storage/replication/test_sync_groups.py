@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import VolumePlacement, VolumePlacementSpec
+from common.model import Task, TaskState, VolumePlacement, VolumePlacementSpec
 from common.model.volume_placement import SEPARATE_FOR_COST, SEPARATE_FOR_PAUSE
 from tests.harness.replication import make_writer
 from worker.storage.replication.schedule import VolumeSyncCost
@@ -94,3 +94,26 @@ def test_group_is_joined_again_after_a_while_once_it_is_cheap(grouping: SyncGrou
     record_syncs(grouping, "wal", 0.01, 1, now=SEPARATION_SECONDS)
     assert grouping.get("data").names == ("data", "wal")
     assert not grouping.explain_separate_syncs("data")
+
+
+def make_job(*sources: str) -> Task:
+    return replace(make_writer(*sources), desired_state=TaskState.COMPLETE)
+
+
+def test_volumes_that_only_a_job_writes_to_are_grouped() -> None:
+    grouping = SyncGrouping()
+    for tasks in ([make_job("index", "files")], []):
+        grouping.update(make_placements("index", "files"), tasks)
+        assert grouping.get("index").names == ("files", "index")
+
+
+def test_job_does_not_regroup_the_volumes_of_a_service(grouping: SyncGrouping) -> None:
+    group = grouping.get("data")
+    grouping.update(make_placements("data", "wal", "dumps"), [make_writer("data", "wal"), make_job("data", "dumps")])
+    assert grouping.get("data") is group
+    assert grouping.get("dumps").names == ("dumps",)
+
+
+def test_job_does_not_split_the_group_of_a_stopped_service(grouping: SyncGrouping) -> None:
+    grouping.update(make_placements("data", "wal"), [make_job("data")])
+    assert grouping.get("wal").names == ("data", "wal")
