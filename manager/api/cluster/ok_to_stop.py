@@ -21,6 +21,7 @@ from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find
 from manager.state.constraints import format_platform
 from manager.state.lookup import node_name, require_object, unique_node_name
 from manager.state.services.disruption import find_unhealthy_sibling_task
+from manager.state.services.exclusive import LEASE_TIMEOUT
 from manager.state.stack_policy import (
     content_affects_cluster_status,
     owner_policy,
@@ -35,6 +36,8 @@ from manager.state.volumes.volumes import (
 )
 from manager.store.base import StoreView
 from manager.store.indices import placement_node_ids
+
+_RESTORE_MANAGERS_HINT = "bring the other managers back online first: see `shoal doctor`"
 
 
 class ClusterCheckInput(NamedTuple):
@@ -69,7 +72,7 @@ def check_quorum(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding
             f"stopping this node leaves {reachable or 'none'} of {managers} managers reachable: the cluster "
             "cannot be changed until it returns"
         )
-        hint = ADD_MANAGERS_HINT if managers < 3 else "bring the other managers back online first: see `shoal doctor`"
+        hint = ADD_MANAGERS_HINT if managers < 3 else _RESTORE_MANAGERS_HINT
         yield DoctorFinding(level=ERROR, topic="quorum", text=text, next=hint)
 
 
@@ -82,6 +85,19 @@ def _count_managers(view: StoreView, stopped: Node) -> tuple[int, int]:
 def _loses_quorum(state: ClusterCheckInput, node: Node) -> bool:
     managers, reachable = _count_managers(state.view, node)
     return node.manager_status is not None and reachable < (managers // 2 + 1 if state.uses_raft else 1)
+
+
+def check_leased_writers(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
+    """Report the writers of shared storage on other nodes that fencing would stop. Only a quorum renews their leases."""
+    view = state.view
+    for task in view.find(Task, "exclusive", "leased") if _loses_quorum(state, node) else ():
+        service = view.get(Service, task.service_id)
+        if service and task.node_id != node.id and should_task_run(task):
+            text = (
+                f"service {service.spec.name} on {describe_nodes(view, [task.node_id])} would be stopped within "
+                f"{LEASE_TIMEOUT:.0f}s, because it writes to shared storage and needs a quorum"
+            )
+            yield DoctorFinding(level=ERROR, topic="services", text=text, next=_RESTORE_MANAGERS_HINT)
 
 
 def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
@@ -223,6 +239,7 @@ def check_registry_blobs(state: ClusterCheckInput, node: Node) -> Iterator[Docto
 
 CHECKS: tuple[Check, ...] = (
     check_quorum,
+    check_leased_writers,
     check_services,
     check_ordered_services,
     check_replicated_volumes,

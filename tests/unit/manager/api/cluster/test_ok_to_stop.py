@@ -221,3 +221,22 @@ async def test_warns_if_another_member_of_ordered_service_is_unhealthy() -> None
         (WARNING, "db.1 runs on this node and db.2 is unhealthy: both would be unavailable")
     ]
     assert await findings_if_offline("m1", *nodes, database, first, unhealthy) == []
+
+
+@pytest.mark.parametrize(
+    ("reachable", "node_id", "lease_id", "is_reported"),
+    [(2, "w1", "t.1", True), (3, "w1", "t.1", False), (2, "w1", "", False), (2, "m0", "t.1", False)],
+)
+async def test_loss_of_the_quorum_reports_leased_writers_on_other_nodes(
+    reachable: int, node_id: str, lease_id: str, is_reported: bool
+) -> None:
+    running = TaskState.RUNNING
+    task = Task(id="t", service_id="s", node_id=node_id, desired_state=running, status=TaskStatus(state=running))
+    objects = [
+        *make_managers(True, True, reachable == 3),
+        make_node("w1"),
+        Service(id="s", spec=ServiceSpec(name="db")),
+        replace(task, is_exclusive=True, lease_id=lease_id),
+    ]
+    text = "service db on node w1 would be stopped within 60s, because it writes to shared storage and needs a quorum"
+    assert ((ERROR, text) in await findings_if_offline("m0", *objects)) is is_reported
