@@ -41,6 +41,7 @@ class RepinRequest(Spec, frozen=True, kw_only=True):
 class RepinResult(Spec, frozen=True, kw_only=True, omit_defaults=False):
     services: list[str] = []
     warnings: list[str] = []
+    pinned: bool = True  # false if the request has only ended the wait for a task on a silent node
 
 
 class SharedPathsRequest(Spec, frozen=True, kw_only=True):

@@ -45,3 +45,4 @@ class RepinJson(TypedDict):
 
     Services: list[str]
     Warnings: list[str]
+    Pinned: NotRequired[bool]  # since 0.9.0

@@ -65,5 +65,8 @@ def repin(session: CliSession, name: str, node: str, source: str) -> None:
     )
     for warning in result["Warnings"]:
         echo(f"WARNING: {escape_control_chars(warning)}", err=True)
+    if not result.get("Pinned", True):
+        print(escape_control_chars(f"{name} no longer waits for its previous task. It is not pinned to {node}."))
+        return
     moved = ", ".join(result["Services"])
     print(escape_control_chars(f"Pinned to {node}: {moved}" if moved else f"{name} is already pinned to {node}"))

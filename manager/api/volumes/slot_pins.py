@@ -73,7 +73,7 @@ class SlotPinsApi(Endpoints):
             if plan.changes:
                 _check_accepts_tasks(target)
             warnings = [*plan.abandoned, *_placement_warnings(view, plan.services, target)]
-            return plan.changes, RepinResult(services=plan.services, warnings=warnings)
+            return plan.changes, RepinResult(services=plan.services, warnings=warnings, pinned=plan.is_pinned)
 
         return http.json_response(await self._context.transact(build))
 

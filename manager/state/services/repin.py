@@ -41,6 +41,7 @@ class Repin(NamedTuple):
     changes: list[Change]
     services: list[str]
     abandoned: list[str]
+    is_pinned: bool = True  # false if the changes only end a wait
 
 
 def plan_repin(view: StoreView, name: str, target: Node, source: str = "") -> Repin:
@@ -53,7 +54,7 @@ def plan_repin(view: StoreView, name: str, target: Node, source: str = "") -> Re
     if service is None and not own:
         raise NotFound(f"service {name} not found", ("service", name))
     if service and not own and (awaited := find_unreachable_awaited_tasks(view, service)):
-        return Repin([*_restart_unpinned(view, service, awaited, target)], [service.spec.name], [])
+        return Repin([*_restart_unpinned(view, service, awaited, target)], [service.spec.name], [], is_pinned=False)
     source_id = _select_source(name, own, source)
     if source_id == target.id:
         return Repin([], [], [])

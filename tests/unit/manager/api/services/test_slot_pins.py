@@ -35,7 +35,8 @@ async def test_constraint_that_excludes_the_data_is_rejected_until_the_service_i
         await manager.call("DELETE", SHOP, volumes="1")
 
     result = await manager.post(f"{PINS_PATH}/shop_db", {"Node": "w2"})
-    assert result == {"Services": ["shop_db"], "Warnings": ["host path /srv/db stays on node w1: nothing is copied"]}
+    warning = "host path /srv/db stays on node w1: nothing is copied"
+    assert result == {"Services": ["shop_db"], "Warnings": [warning], "Pinned": True}
     await deploy(manager, moved)
     assert await listed_pins(manager) == [("shop_db", "w2", ["host path /srv/db"])]
 
