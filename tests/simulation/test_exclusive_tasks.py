@@ -18,6 +18,7 @@ from manager.state.status.problems import find_task_problem
 from manager.store.base import CommitEvent, DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.project_specs import bind, deploy, service, with_container
+from tests.simulation.volumes import SimulatedVolume, service_with_volumes
 from tests.simulation.worker import Behavior
 
 NODES = ("node1", "node2", "node3")
@@ -88,7 +89,8 @@ class SharedCluster(Simulation):
 
     def confirm_lease(self) -> None:
         node = self.view.get(Node, "node1")
-        description = replace(node.description, confirmed_leases=[self.view.get(Task, self.original.id).lease_id])
+        lease_id = self.view.get(Task, self.original.id).lease_id
+        description = replace(node.description, confirmed_leases=[lease_id] if lease_id else [])
         self.commit(PutObject(replace(node, description=description)))
 
     def repin(self, node_id: str) -> None:
@@ -253,6 +255,22 @@ def test_task_assigned_to_a_node_that_has_just_died_starts_elsewhere(specs: list
     assert len(cluster.running("db")) == 1
 
 
+@pytest.mark.parametrize("state", [TaskState.PREPARING, TaskState.READY])
+def test_first_task_waits_for_its_node_only_once_it_is_prepared(state: TaskState) -> None:
+    cluster = SharedCluster(WRITER)
+    cluster.remove("db")
+    cluster.advance(10)
+    cluster.create("db", WRITER)
+    cluster.settle()
+    (first,) = cluster.tasks("db")
+    cluster.report(first, state)
+    cluster.settle()
+
+    cluster.set_node(first.node_id, state="down")
+    cluster.advance(10)
+    assert bool(cluster.containers) is (state is TaskState.PREPARING)
+
+
 # -- the lease
 
 
@@ -306,6 +324,55 @@ def test_no_lease_without_a_possible_successor(spec: ServiceSpec, managers: int)
     original = SharedCluster(spec, managers=managers).original
     assert original.is_exclusive
     assert not original.lease_id
+
+
+REPLICATED = {"copies": "2", "after": "30s"}
+
+
+def deploy_group(link: str, volumes: dict[str, dict[str, str]], *extra: Mount) -> SharedCluster:
+    """Run the writer next to the service "app", which has these volumes. `link` is how the writer depends on them."""
+    app = service_with_volumes(volumes, "app")
+    mounts = app.task_template.container_spec.mounts
+    writer = service(bind("/mnt/nfs/db"), replace(mounts[0], read_only=link == "reads"), name="db")
+    if link == "sidecar":
+        writer = with_container(WRITER, network_mode="service:app")
+
+    cluster = SharedCluster(with_container(app, mounts=[*mounts, *extra]), writer, managers=3)
+    for name in volumes:
+        SimulatedVolume(cluster, name).run_round()
+    cluster.advance(1)
+    return cluster
+
+
+@pytest.mark.parametrize("link", ["reads", "sidecar"])
+def test_writer_follows_the_failover_of_a_volume_that_it_does_not_write_to(link: str) -> None:
+    cluster = deploy_group(link, {"data": REPLICATED})
+    cluster.confirm_lease()
+    cluster.set_node("node1", state="down")
+    cluster.advance(55 - cluster.heartbeat_age("node1"))
+    cluster.power_off("node1")
+
+    cluster.advance(4)
+    assert not cluster.containers
+    cluster.advance(10)
+    assert [*cluster.containers.values()] == [SimulatedVolume(cluster).placement.primary] != ["node1"]
+
+
+@pytest.mark.parametrize(
+    ("link", "volumes", "extra"),
+    [
+        ("writes", {"data": REPLICATED}, []),
+        ("reads", {"data": {}}, []),
+        ("reads", {"data": {**REPLICATED, "after": "never"}}, []),
+        ("sidecar", {"data": REPLICATED, "logs": {}}, []),
+        ("reads", {"data": REPLICATED}, [bind("/srv/local")]),
+    ],
+    ids=["fenced with its volume", "no replica", "manual failover", "tied by a volume", "tied by a host path"],
+)
+def test_no_lease_unless_a_failover_needs_it(link: str, volumes: dict[str, dict[str, str]], extra: list[Mount]) -> None:
+    (task,) = deploy_group(link, volumes, *extra).running("db")
+    assert task.is_exclusive
+    assert not task.lease_id
 
 
 def test_no_lease_while_all_other_nodes_are_drained() -> None:

@@ -12,6 +12,7 @@ from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.services.stopped import stop_slots
 from manager.loops.updates.ordered import has_ordered_slots, removable_slots, startable_tasks, task_became_healthy
+from manager.state.services.exclusive import starts_held
 from manager.state.services.policy import service_policy
 from manager.state.services.stop_order import may_stop_tasks
 from manager.state.tasks.canary import keeps_approved_slot
@@ -106,12 +107,13 @@ class ReplicatedServiceLoop:
         resumed = {number for number, tasks in slots.items() if number not in taken and _has_kept_task(tasks)}
         unused = (number for number in count(1) if number not in taken and number not in resumed)
         free = islice(chain(sorted(resumed), unused), min(desired - len(taken), MAX_TASKS_PER_RECONCILE))
+        is_held = starts_held(view, service)
         tasks = (
             new_task(
                 service,
                 self._new_id(),
                 slot=slot,
-                ready=_has_stopping_task(view, slots.get(slot, ())),
+                ready=is_held or _has_stopping_task(view, slots.get(slot, ())),
                 version=choose_task_version(service, slots.get(slot, ())),
             )
             for slot in free

@@ -473,7 +473,7 @@ def _start_when_due(
     if is_about_to_switch_version(view, service, task):
         yield Requeue(f"slot:{slot_key(task)}", view.now + BOOT_POLL_INTERVAL)
         return
-    if must_prepare_first(service, task) or find_awaited_tasks(view, service, task):
+    if must_prepare_first(view, service, task) or find_awaited_tasks(view, service, task):
         yield Requeue(f"slot:{slot_key(task)}", view.now + EXCLUSIVE_POLL_INTERVAL)
         return
     predecessors = [other for other in tasks if not should_task_run(other) and other.created_at <= task.created_at]

@@ -4,7 +4,7 @@ A lease stops a healthy task when its node loses the managers. A task therefore 
 
 1. The cluster has three managers, so the loss of one renews it all the same. None of them is too old to renew it.
 2. The task has started, and is no migration.
-3. Another active node could run it. The lease of a replicated volume already covers that volume's writers.
+3. Another active node could run it, if necessary after a failover. The lease of a replicated volume already covers that volume's writers.
 """
 
 from __future__ import annotations
@@ -14,16 +14,20 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from common.errors import Conflict
-from common.model import Cluster, Node, Service, SlotPin, Task, TaskState
+from common.model import Cluster, Node, Service, SlotPin, Task, TaskState, VolumePlacement
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.tasks.silence_decision import can_run_elsewhere
 from manager.scheduling.scheduler.eligibility import MOVABLE, TRANSIENT, Eligibility, TaskGroup
+from manager.scheduling.scheduler.pins import list_volume_anchors
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.cluster_version import check_cluster_version
 from manager.state.services.dependencies import resolve_dependency
-from manager.state.services.exclusive import is_migration, must_be_exclusive
+from manager.state.services.exclusive import is_migration, list_fencing_volumes, must_be_exclusive
 from manager.state.tasks.sidecars import list_other_members
 from manager.state.tasks.slots import should_task_run, total_completions
+from manager.state.volumes.colocation import VOLUME_LINKS, find_group
+from manager.state.volumes.idle_readers import find_failover_users
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 MIN_MANAGERS_FOR_LEASE = 3
@@ -34,7 +38,7 @@ class ExclusiveTaskLoop:
 
     name = "exclusive-tasks"
     serial = True  # the keys overlap
-    kinds = (Service, TaskEvent.LIFECYCLE, TaskEvent.PROGRESS, Node, SlotPin, Cluster)
+    kinds = (Service, TaskEvent.LIFECYCLE, TaskEvent.PROGRESS, Node, SlotPin, Cluster, VolumePlacement)
 
     def __init__(self) -> None:
         self._single_replica_services: set[str] = set()  # the tasks of the others need no key each
@@ -54,6 +58,8 @@ class ExclusiveTaskLoop:
                 return (f"service:{pin.service_id}",)
             case Cluster() as before, Cluster() as after if before.shared_paths != after.shared_paths:
                 return ("all",)
+            case before, VolumePlacement() as placement if _can_fail_over(before) != _can_fail_over(placement):
+                return ("leases",)
         is_node_change = isinstance(change.object, Node) and _lease_facts(change.before) != _lease_facts(change.after)
         return ("leases",) if is_node_change else ()
 
@@ -110,6 +116,13 @@ def _lease_facts(node: object) -> object:
     return node.spec, node.status.is_reachable, node.manager_status is None, node.description.engine
 
 
+def _can_fail_over(placement: object) -> bool | None:
+    """Return None if there is no placement."""
+    if not isinstance(placement, VolumePlacement):
+        return None
+    return bool(placement.replicas or placement.spec.reprovision) and not placement.spec.has_manual_failover
+
+
 def _has_started(task: Task) -> bool:
     state = task.status.state
     return state is TaskState.RUNNING or (state is TaskState.STARTING and not task.status.healthy)
@@ -135,9 +148,20 @@ def _with_current_marks(view: StoreView, task: Task) -> Task:
 def _choose_lease(view: StoreView, service: Service, task: Task, node: Node) -> str:
     if not _has_started(task) or is_migration(view, service) or not _can_managers_renew_leases(view):
         return ""
-    if not can_run_elsewhere(view, service, task, node) or not _has_other_active_node(view, service, task):
+    is_replaceable = can_run_elsewhere(view, service, task, node) or _follows_failover_unfenced(view, service, task)
+    if not is_replaceable or not _has_other_active_node(view, service, task):
         return ""
     return task.lease_id or f"{task.id}.{task.version.index}"
+
+
+def _follows_failover_unfenced(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether the volumes of the task's group can fail over, although none of them fences the task."""
+    if any(map(_can_fail_over, list_fencing_volumes(view, task))):
+        return False
+    names = find_group(view, service, VOLUME_LINKS, str(task.slot), find_failover_users).volumes
+    if any(anchor for name in names for anchor in list_volume_anchors(view, name)):
+        return False
+    return bool(names) and all(_can_fail_over(find_volume_placement(view, name)) for name in names)
 
 
 def _has_other_active_node(view: StoreView, service: Service, task: Task) -> bool:

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from common.compose.runtime_policy import runtime_policy
-from common.model import SECOND, Node, Service, Task, TaskSpec, TaskState
+from common.model import SECOND, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.service_policy import START_FIRST
 from common.model.stop_reason import StopReason
 from common.model.volume_placement import DEFAULT_FAILOVER_AFTER
@@ -78,13 +78,18 @@ def must_be_exclusive(view: StoreView, service: Service, task: Task) -> bool:
     return is_sole_writer(view, service, task) or is_migration(view, service)
 
 
-def must_prepare_first(service: Service, task: Task) -> bool:
+def starts_held(view: StoreView, service: Service) -> bool:
+    """Return whether even a task without a predecessor is created as held, so that `must_prepare_first` applies to it."""
+    return _forbids_second_writer(service) and bool(list_shared_storage(view, service.spec.task_template))
+
+
+def must_prepare_first(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether a held task stays held until its node has prepared it.
 
     A node that has just died is not marked as down yet. Once the task is released, it would have to wait for that node.
     """
     is_preparing = task.desired_state is TaskState.READY and task.status.state.order < TaskState.READY.order
-    return is_preparing and (task.is_exclusive or runs_at_most_once(service))
+    return is_preparing and (must_be_exclusive(view, service, task) or runs_at_most_once(service))
 
 
 def may_still_run(view: StoreView, task: Task) -> bool:
@@ -103,12 +108,16 @@ def _may_have_container(view: StoreView, task: Task) -> bool:
 
 
 def _was_fenced_by_failover(view: StoreView, task: Task) -> bool:
-    """Return whether a volume that the task writes to has left its node. One that may start empty leaves without fencing."""
+    return any(each.primary not in ("", task.node_id) for each in list_fencing_volumes(view, task))
+
+
+def list_fencing_volumes(view: StoreView, task: Task) -> list[VolumePlacement]:
+    """Return the volumes that the task writes to, except those that may start empty, which leave its node without fencing."""
     template = task_spec(view, task)
     mounts = template.container_spec.mounts if template and template.container_spec else ()
     names = (mount.source for mount in mounts if mount.type == "volume" and not mount.read_only)
     placements = filter(None, (find_volume_placement(view, name) for name in names))
-    return any(each.primary not in ("", task.node_id) and not each.spec.reprovision for each in placements)
+    return [each for each in placements if not each.spec.reprovision]
 
 
 def has_confirmed_lease(task: Task, node: Node) -> bool:
@@ -168,13 +177,20 @@ def describe_exclusive_wait(view: StoreView, task: Task) -> str:
         return "waiting for the previous task to stop"
 
     silence = f"node {node_name(node)} does not respond"
-    storage = list_shared_storage(view, task_spec(view, task))
+    template = task_spec(view, task)
+    storage = list_shared_storage(view, template)
     if not storage:
         return f"{silence}, and the previous run may still be working there"
-    wait = f"{silence}, and its task may still be writing to {storage[0]}"
+    wait = f"{silence}, and its task may still be writing to {_describe_storage(template, storage[0])}"
     if has_confirmed_lease(task, node):
         return f"{wait}; another one starts after {LEASE_TIMEOUT:.0f} seconds of silence"
     return wait
+
+
+def _describe_storage(template: TaskSpec | None, storage: str) -> str:
+    mounts = template.container_spec.mounts if template and template.container_spec else ()
+    names = (mount.source for mount in mounts if mount.source and find_network_storage(mount) == storage)
+    return next((f"volume {name}" for name in names), storage)
 
 
 def record_certain_stop(view: StoreView, task: Task, reason: StopReason) -> PutObject:

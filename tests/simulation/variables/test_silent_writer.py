@@ -37,3 +37,12 @@ def test_status_suggests_repinning_only_the_writer(laptop: Checkout) -> None:
     status = " ".join(laptop.shoal("status", code=1).split())
     assert "repin shop_db" in status
     assert "repin shop_web" not in status
+
+
+def test_status_names_the_volume_and_repin_reports_no_pin(laptop: Checkout) -> None:
+    assert "writing to volume shop_files" in " ".join(laptop.shoal("status", code=1).split())
+
+    node = min({*laptop.cluster.nodes} - laptop.cluster.world.powered_off)
+    output = laptop.shoal(f"service repin shop_db {node}")
+    assert "shop_db no longer waits for its previous task" in output
+    assert "Pinned" not in output
