@@ -10,7 +10,7 @@ import asyncio
 import math
 
 from common.model.volume_placement import MAX_REPLICATION_LAG
-from tests.harness.stop_exceptions import FAILOVER_AFTER, NODE_WAIT, RECOVERY_DEADLINE, STATUS_DEADLINE
+from tests.harness.stop_exceptions import FAILOVER_AFTER, HUNG_DISK_AFTER, NODE_WAIT, RECOVERY_DEADLINE, STATUS_DEADLINE
 from tests.simulation.disturbances.application import SITE, STORE, WRITER
 from tests.simulation.disturbances.containers import Container
 from tests.simulation.disturbances.world import World
@@ -112,8 +112,13 @@ class DeadlineMonitor:
         self._oracle.require(count >= application.site_replicas, "service-is-back-in-time", detail)
 
     def _check_writer(self) -> None:
-        """A task that has only just started may have no lease yet."""
+        """A task that has only just started may have no lease yet. A host whose disk hangs renews its lease until it disconnects."""
         waited = self._world.loop.now - max(self._failed_at, self._changed_at)
+        for host, runtime in self._world.runtimes.items():
+            has_writer = any(container.service_id == WRITER for container in runtime.list())
+            if has_writer and (stall := self._world.disks[host].seconds_stalled()):
+                waited = min(waited, stall - HUNG_DISK_AFTER)
+
         if (
             self._world.has_leases
             and WRITER not in self._oracle.started
