@@ -34,6 +34,7 @@ class DeadlineMonitor:
         self._changed_at = 0.0  # when a host last joined or left the side
         self._failed_at = 0.0  # when a host last ceased to be suitable, or the first one became so
         self._dead_primary = ""  # the host that ran the store when it went off, until it boots
+        self._dead_epoch = 0  # of its data
         self._store_due_since = 0.0  # when the store last ran, or had no working primary
         self._term_with_primary = 0  # the last term in which the primary was on
         self._promised_until = 0.0
@@ -131,12 +132,15 @@ class DeadlineMonitor:
         world = self._world
         if self._oracle.last_writer in world.network.powered_off:
             self._dead_primary = self._oracle.last_writer
+            self._dead_epoch = world.daemons[self._dead_primary].volumes.first.data.epoch
         if self._dead_primary not in world.network.powered_off:
             self._dead_primary = ""
             self._term_with_primary = world.consensus.term
             return
 
-        holders = sorted(host for host in self._suitable if world.daemons[host].volumes.first.data.epoch)
+        # Data of a later epoch means that the failover has happened, so `_check_store_start` applies.
+        epochs = {host: daemon.volumes.first.data.epoch for host, daemon in world.daemons.items()}
+        holders = sorted(host for host in self._suitable if 0 < epochs[host] <= self._dead_epoch)
         waited = world.loop.now - max(self._failed_at, self._changed_at)
         if holders and waited >= self._find_failover_timeout(holders[0]) + RECOVERY_DEADLINE:
             detail = f"{self._dead_primary} has been off for {waited:.0f} seconds, although {holders[0]} has a replica"

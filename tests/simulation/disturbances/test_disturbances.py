@@ -161,6 +161,7 @@ SEQUENCES = {
     "deploy just after a power cut": "cluster managers=3 job=node2 poll=1; deploy-during node2 0 kill node2 90 0",
     "leased writer without a quorum": "cluster managers=3 job=node3 poll=1; stop-managers node1,node2 70 node1,node2,node3 0",
     "only manager's disk stalls": "cluster servers=2 store=node2 poll=1; stall-disk node1 80",
+    "leased writer's disk hangs": "cluster managers=3 store=node3 job=node1 poll=1; stall-disk node1 200",
     "primary on the minority side": "cluster servers=4 managers=3 store=node4 volumes=2 poll=1; split node3,node4 70",
     "primary dies while its syncs fail": "cluster store=node2 poll=1; cut-replica-and-kill 35 90",
     "unreachable replica is replaced": "cluster store=node2 volumes=2 poll=1; cut-replica-and-kill 100 400",
