@@ -164,6 +164,8 @@ SEQUENCES = {
     "leased writer's disk hangs": "cluster managers=3 store=node3 job=node1 poll=1; stall-disk node1 200",
     "primary on the minority side": "cluster servers=4 managers=3 store=node4 volumes=2 poll=1; split node3,node4 70",
     "primary dies while its syncs fail": "cluster store=node2 poll=1; cut-replica-and-kill 35 90",
+    "new primary syncs before its store starts": "cluster managers=3 store=node3 poll=1; reboot node3 3 5; "
+    "cut-replica-and-kill 41 400",
     "unreachable replica is replaced": "cluster store=node2 volumes=2 poll=1; cut-replica-and-kill 100 400",
     "cut-off manager holds an old volume state": "cluster servers=4 managers=3 style=swarm sites=3 start=25 store=node2 volumes=2 "
     "job=node2 seed=920; split node1,node4 2.5; split node1,node4 40; cut-link node1 node2 2.5; cut-replica-and-kill 70 70",
