@@ -1,4 +1,4 @@
-"""Connects to a manager: the local one first, then the others in random order, until one accepts the session.
+"""Connects to a manager: normally the local one first, then the others in random order, until one accepts the session.
 
 Attempts are staggered and overlap, and the first to succeed wins. A slow attempt is not abandoned: when all nodes reconnect
 simultaneously, the manager responds slowly, and retries would only add load.
@@ -123,8 +123,13 @@ async def _cancel_attempts(attempts: Iterable[asyncio.Task[ManagerConnection | N
 
 
 def order_managers(managers: Sequence[str], previous: str) -> list[str]:
-    """Put the local manager first and shuffle the others, but move `previous`, whose session just ended, to the end."""
+    """Put the local manager first and shuffle the others, but move `previous`, whose session just ended, to the end.
+
+    After a session with a remote manager, the other remote ones come first. If this host has lost its link to the leader, the local
+    manager accepts sessions for a few more seconds, which would use up the rest of the grace period.
+    """
     others = [address for address in managers if not address.startswith("unix://")]
     random.shuffle(others)
     local = [address for address in managers if address.startswith("unix://")]
-    return sorted([*local, *others], key=lambda address: address == previous)
+    preferred = [*others, *local] if previous in others else [*local, *others]
+    return sorted(preferred, key=lambda address: address == previous)

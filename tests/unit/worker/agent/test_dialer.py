@@ -45,11 +45,12 @@ class FakeManagers:
         return ManagerDialer(lambda: [address for address in MANAGERS if address in self.behavior], self.open)
 
 
-def test_local_manager_is_tried_first_and_the_lost_one_last() -> None:
+def test_local_manager_is_tried_first_unless_a_remote_one_was_lost() -> None:
+    assert order_managers(MANAGERS, "")[0] == LOCAL_MANAGER
     orders = set()
     for _ in range(100):
         order = order_managers(MANAGERS, "b:1")
-        assert (order[0], order[-1]) == (LOCAL_MANAGER, "b:1")
+        assert order[-2:] == [LOCAL_MANAGER, "b:1"]
         orders.add(tuple(order))
     assert len(orders) == 2
     assert order_managers(MANAGERS, LOCAL_MANAGER)[-1] == LOCAL_MANAGER
