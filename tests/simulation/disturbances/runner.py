@@ -9,11 +9,12 @@ from unittest.mock import patch
 
 from tests.simulation.disturbances.application import Application
 from tests.simulation.disturbances.containers import simulated_kernel
-from tests.simulation.disturbances.processes import UPTIME_AT_START, ProcessLoop
+from tests.simulation.disturbances.processes import SHORT_POLLS, UPTIME_AT_START, ProcessLoop
 from tests.simulation.disturbances.steps import Steps
 from tests.simulation.disturbances.world import World
 
 CLUSTER_DEFAULTS = "servers=3 managers=1 style=up sites=2 start=0 store=node1 volumes=1 job=node1 poll=0 seed=0"
+UNSTRETCHED_STAGGER_DELAY = SHORT_POLLS[1] + 0.01  # seconds; the real one is shorter, but would be taken for a poll
 
 
 def run_steps(steps: Sequence[str], log: Callable[[str], None] = lambda text: None) -> None:
@@ -46,6 +47,7 @@ def run_steps(steps: Sequence[str], log: Callable[[str], None] = lambda text: No
         TemporaryDirectory() as directory,
         patch("common.ids.secrets", SimpleNamespace(token_bytes=generator.randbytes, choice=generator.choice)),
         patch("worker.agent.session.dialer.random", generator),
+        patch("worker.agent.session.dialer.STAGGER_DELAY", UNSTRETCHED_STAGGER_DELAY),
         patch("worker.agent.shutdown.is_host_shutting_down", lambda: True),
         simulated_kernel(lambda lease_directory: world.runtimes[lease_directory.parent.name]),
     ):
