@@ -60,7 +60,7 @@ def run_data_safety_model(args: argparse.Namespace) -> None:
 
 
 def run_disturbances(args: argparse.Namespace) -> None:
-    default_managers = 3 if args.servers == 3 else 1
+    default_managers = 3 if args.servers >= 3 else 1
     topology = Topology(args.servers, min(args.managers or default_managers, default_managers))
     if not args.replay:
         print(f"seed {args.seed} with {topology}", flush=True)
@@ -88,8 +88,8 @@ def parse_arguments() -> argparse.Namespace:
     life.add_argument("--replay", type=parse_steps, help="run these steps, such as 'deploy; reboot leader'")
 
     disturbed = modes.add_parser("disturbances", parents=[fresh])
-    disturbed.add_argument("--servers", type=int, choices=(1, 2, 3), default=3)
-    disturbed.add_argument("--managers", type=int, choices=(1, 3), help="of three servers (default: 3)")
+    disturbed.add_argument("--servers", type=int, choices=(1, 2, 3, 4), default=3)
+    disturbed.add_argument("--managers", type=int, choices=(1, 3), help="of three or four servers (default: 3)")
     disturbed.add_argument(
         "--replay", type=disturbances.parse_steps, help="run these steps, such as 'disk_stall 12 primary; full_run 5'"
     )

@@ -33,13 +33,13 @@ def blob_path(host: Host, digest: str) -> Path:
     return host.disk / "shoal/images/blobs" / digest.replace(":", "/")
 
 
-def _replica_directory(host: Host) -> Path:
-    return host.disk / "shoal/volumes/.copies" / VOLUME
+def _replica_directory(host: Host, name: str = VOLUME) -> Path:
+    return host.disk / "shoal/volumes/.copies" / name
 
 
-def replica_time(host: Host) -> float:
+def replica_time(host: Host, name: str = VOLUME) -> float:
     """Return the time of the host's replica, or 0 if it has none or is updating it."""
-    metadata = read_replica_metadata(_replica_directory(host))
+    metadata = read_replica_metadata(_replica_directory(host, name))
     return datetime.fromisoformat(metadata["taken"]).timestamp() if metadata else 0
 
 

@@ -135,8 +135,8 @@ class Site:
     def status(self) -> dict[str, Any]:
         return self.call("/shoal/v1/cluster/status")
 
-    def volume(self) -> dict[str, Any]:
-        return next(volume for volume in self.call("/shoal/v1/cluster/volumes") if volume["Name"] == VOLUME)
+    def volume(self, name: str = VOLUME) -> dict[str, Any]:
+        return next(volume for volume in self.call("/shoal/v1/cluster/volumes") if volume["Name"] == name)
 
     def primary(self) -> Host:
         return self.lab.host(self.volume()["Home"])
@@ -215,16 +215,16 @@ class Site:
             "deploy": {"replicas": WEB_REPLICAS, "update_config": {"parallelism": 0, "monitor": "1s"}},
         }
         volume = {"x-shoal": {"copies": self.size - 1, "failover_after": f"{FAILOVER_AFTER}s", "every": "3s"}}
-        self._deploy({"db": database, "store": store_service(database["image"]), "web": web}, volume)
+        self._deploy({"db": database, "store": store_service(database["image"]), "web": web}, {"data": volume})
 
-    def _deploy(self, services: dict[str, Any], volume: dict[str, Any]) -> None:
+    def _deploy(self, services: dict[str, Any], volumes: dict[str, Any], *, wait: bool = True) -> None:
         file = self._project / "compose.json"
-        file.write_text(json.dumps({"services": services, "volumes": {"data": volume}}))
+        file.write_text(json.dumps({"services": services, "volumes": volumes}))
 
         self._deploy_count += 1
         self.release = self._deploy_count
         (self._project / "index.html").write_text(str(self.release))
-        self.shoal("up", "--wait", "--build", "-f", str(file))
+        self.shoal("up", "--wait" if wait else "--detach", "--build", "-f", str(file))
 
     def create(self) -> None:
         *servers, spare = self.lab.hosts

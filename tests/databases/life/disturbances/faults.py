@@ -12,9 +12,10 @@ from typing import NamedTuple
 from examples.lab.cluster import PORT
 from examples.lab.host import Host
 from examples.lab.nat import hairpin_script
+from tests.databases.life.disturbances.extras import SOLE_WRITER
 from tests.databases.life.disturbances.oracle import Guarantee, Oracle
 from tests.databases.life.disturbances.outages import Outages, join_names
-from tests.databases.life.disturbances.site import DISK_SIZE, DisturbedSite
+from tests.databases.life.disturbances.site import DISK_SIZE, WEB, DisturbedSite
 from tests.databases.life.site import require, retry
 from tests.harness.images import busybox_layer, layer
 from tests.harness.lab import service_containers
@@ -132,6 +133,20 @@ class Disturbances:
         self._site.block_starts()
         self.cut(seconds, hosts)
 
+    def link_cut(self, seconds: int, hosts: Sequence[Host]) -> None:
+        """Cut the first server off from the second. Both still reach the others."""
+        with self._outages.link_cut(hosts[:2]):
+            time.sleep(seconds)
+
+    def split(self, seconds: int, hosts: Sequence[Host]) -> None:
+        """Cut the primary and one other server off from the rest, which include the replica."""
+        primary = self._oracle.primary
+        companion = next(host for host in hosts if host not in (primary, self._oracle.replica))
+        side = [primary, companion]
+        with self._outages.partition([side, self._site.others(side)]):
+            time.sleep(seconds)
+        self._site.lab.heal()
+
     def manager_outage(self, seconds: int, hosts: Sequence[Host]) -> None:
         """Stop every manager process. The servers then regain the managers' port, and their own manager, one by one."""
         for host in self._site.managers:
@@ -178,6 +193,29 @@ class Disturbances:
         for host in others:
             time.sleep(RECONNECT_INTERVAL)
             yield host
+
+    # -- deploys
+
+    def cut_during_deploy(self, seconds: int, hosts: Sequence[Host]) -> None:
+        """Cut off the server that runs a deploy's migration. The deploy must finish once it returns."""
+        host = next(host for host in hosts if self._site.managers != [host])
+        self._oracle.expect_deploy(WEB)
+        with self._site.migrating(host), self._outages.cut(host):
+            time.sleep(seconds)
+
+    def deploy_during_cut(self, seconds: int, _: Sequence[Host]) -> None:
+        """Cut off the server that runs the sole writer and a migration. Halfway through, deploy both again."""
+        site = self._site
+        host = site.homes[SOLE_WRITER]
+        self._oracle.expect_deploy(WEB)
+        with site.migrating(host), self._outages.cut(host):
+            time.sleep(seconds / 2)
+
+            self._oracle.expect_deploy(WEB, SOLE_WRITER)
+            site.sole_writer_version += 1
+            with self._oracle.checking(Guarantee.DEPLOY_WORKS):
+                site.deploy(wait=False)
+            time.sleep(seconds / 2)
 
     # -- addresses
 
@@ -280,6 +318,10 @@ KINDS = {
         Kind(Disturbances.manager_reboot, (1, 10, 28), min_servers=2),
         Kind(Disturbances.cut, (6, 8, 15, 28, 40, 60), min_servers=2),
         Kind(Disturbances.cut_with_slow_starts, (8, 12, 24), min_servers=2),
+        Kind(Disturbances.link_cut, (12, 28, 70), min_servers=3),
+        Kind(Disturbances.split, (12, 70, 70), min_servers=4),
+        Kind(Disturbances.cut_during_deploy, (8, 12, 24), min_servers=2),
+        Kind(Disturbances.deploy_during_cut, (16, 24), min_servers=2),
         Kind(Disturbances.manager_outage, range(16, 21)),
         Kind(Disturbances.network_outage, range(6, 17), min_servers=2),
         Kind(Disturbances.long_manager_outage, range(62, 71)),

@@ -14,7 +14,9 @@ from examples.lab.host import Host
 from examples.lab.layout import LabError
 from examples.lab.processes import load_factor, run
 from tests.databases.life.client import RowClient
+from tests.databases.life.disturbances import consistency
 from tests.databases.life.disturbances.deadlines import Outage, require_timely_recovery, require_truthful_status
+from tests.databases.life.disturbances.extras import LEDGER, LOG_VOLUME, MIGRATION, SOLE_WRITER
 from tests.databases.life.disturbances.recording import Sample, record_samples, record_status, record_visits
 from tests.databases.life.disturbances.site import DATABASE, JOB, WEB, DisturbedSite, route_hostname
 from tests.databases.life.invariants import CURL, InvariantViolation
@@ -25,6 +27,7 @@ from tests.harness.stop_exceptions import RECOVERY_DEADLINE, StopException
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
 START_TIME = 2  # seconds until a new stateless task passes its first check, on an idle machine
+MAX_LOSS = 10  # seconds of writes that a failover may lose, on an idle machine
 _DESIRED_STATES = ("running", "complete")  # of a task that should keep running, and of a job
 
 
@@ -36,6 +39,10 @@ class Guarantee(StrEnum):
     NO_FREEZE = "no writer is frozen"
     NO_FAILOVER = "nothing fails over"
     NO_LOSS = "no acknowledged write is lost"
+    BOUNDED_LOSS = "a failover loses only seconds"
+    ONE_MOMENT = "a writer's volumes fail over to one moment"
+    MIGRATES_ONCE = "a migration runs once per deploy, and never twice at once"
+    ONE_WRITER = "shared storage has one writer"
     RECOVERY = "the cluster recovers without help"
     TIMELY_RECOVERY = "a stateless service is back on time"
     TRUTHFUL_STATUS = "status reports a service without a reachable task"
@@ -54,7 +61,9 @@ class Oracle:
         self._site = site
         self._client = client
         self._counts = counts
-        self._services = [DATABASE, JOB, *site.stateless_services]
+        self._stateless_services = [*site.stateless_services, *site.sidecars]
+        self._replicas = dict.fromkeys([*site.volume_writers, *site.homes, *site.sidecars], 1) | {WEB: site.size}
+        self._services = [JOB, *self._replicas]
         self._lost_rows: set[int] = set()  # in failovers that were allowed
         self._prepare_step(site.now())
 
@@ -70,6 +79,8 @@ class Oracle:
         self._duration = 0.0  # of the disturbance, until all servers were ready again
         self.powered_off: set[Host] = set()
         self._may_move_volume = False
+        self._updated_services: set[str] = set()
+        self._deploy_count = 0
         self._samples: list[Sample] = []
 
     @contextmanager
@@ -99,6 +110,11 @@ class Oracle:
         self.expect_power_off([host])
         self._may_move_volume = host is self.primary
 
+    def expect_deploy(self, *changed_services: str) -> None:
+        """Record that a deploy runs the migration, and replaces the tasks of these services."""
+        self._deploy_count += 1
+        self._updated_services.update(changed_services)
+
     @contextmanager
     def recording(self) -> Iterator[list[Sample]]:
         with record_samples(self._site) as self._samples:
@@ -123,6 +139,8 @@ class Oracle:
                 survivors = retry(self._read_converged_tasks)
 
         has_failed_over = self._check_failover()
+        if site.has_extras:
+            self._check_extras(has_failed_over=has_failed_over)
         self._check_nothing_froze()
         self._check_tasks_survived(self._tasks, survivors, has_failed_over=has_failed_over)
         self._check_replacements_came_first()
@@ -190,7 +208,7 @@ class Oracle:
         require(not differing, f"the managers and the servers disagree on whether these tasks run: {sorted(differing)}")
 
         counts = Counter(task.service for task in running)
-        for service, replicas in {DATABASE: 1, WEB: site.size, **dict.fromkeys(site.pages, 1)}.items():
+        for service, replicas in self._replicas.items():
             require(counts[service] == replicas, f"{service} has {counts[service]} tasks instead of {replicas}")
         return running
 
@@ -200,14 +218,42 @@ class Oracle:
         has_moved = volume["Home"] != self.primary.name
         if has_moved and self._is_granted(StopException.FAILOVER, self.primary):
             self._count_exception(StopException.FAILOVER, f"the volume has failed over to {volume['Home']}")
-            if volume["Losses"]:
-                self._site.shoal("volume", "ack", VOLUME)
+            for name in self._site.volumes:
+                if retry(partial(self._site.volume, name))["Losses"]:
+                    self._site.shoal("volume", "ack", name)
             return True
 
         with self.checking(Guarantee.NO_FAILOVER):
             require(not has_moved or self._may_move_volume, f"{volume['Home']} has replaced {self.primary.name}")
             require(not volume["Losses"], f"the volume reports {volume['Losses']}")
         return False
+
+    def _check_extras(self, *, has_failed_over: bool) -> None:
+        with self.checking(Guarantee.ONE_WRITER):
+            consistency.require_no_overlap(self._samples, SOLE_WRITER)
+        with self.checking(Guarantee.MIGRATES_ONCE):
+            consistency.require_no_overlap(self._samples, MIGRATION)
+            consistency.require_at_most_runs(self._samples, MIGRATION, self._deploy_count)
+        if has_failed_over:
+            with self.checking(Guarantee.ONE_MOMENT):
+                consistency.require_one_moment(*self._read_finished_ledger_files())
+
+    def _read_finished_ledger_files(self) -> tuple[dict[str, int], dict[str, int]]:
+        """Return the record counts in the log and in the data, without the file that is still growing."""
+        logged = self._site.count_ledger_records(LOG_VOLUME)
+        written = self._site.count_ledger_records(VOLUME)
+
+        def find_growing_file() -> str:
+            later = self._site.count_ledger_records(LOG_VOLUME)
+            growing = [file for file in later if later[file] != logged.get(file)]
+            require(growing, f"{LEDGER} does not write")
+            return growing[0]
+
+        current = retry(find_growing_file)
+        logged.pop(current, None)
+        written.pop(current, None)
+        require(logged, f"{LOG_VOLUME} has no file from before the failover")
+        return logged, written
 
     def _check_nothing_froze(self) -> None:
         was_frozen = any(sample.is_frozen for sample in self._samples)
@@ -221,30 +267,42 @@ class Oracle:
         self, tasks: Collection[RunningTask], running: Collection[RunningTask], *, has_failed_over: bool
     ) -> None:
         for task in sorted(tasks, key=lambda task: task.service, reverse=True):
-            if task.host in self.powered_off or (has_failed_over and task.service == DATABASE):
+            if task.host in self.powered_off or task.service in self._updated_services:
+                continue
+            if has_failed_over and task.service in self._site.volume_writers:
                 continue
 
-            is_stateless = task.service in self._site.stateless_services
+            if task not in running and self._may_be_fenced(task):
+                self._count_exception(StopException.FENCING, f"{task.service} on {task.host.name} was stopped")
+                continue
+            is_stateless = task.service in self._stateless_services
             if task not in running and is_stateless and self._is_granted(StopException.DEAD_HOST, task.host):
                 self._count_exception(StopException.DEAD_HOST, f"{task.service} on {task.host.name} was replaced")
                 continue
             with self.checking(Guarantee.JOB_SURVIVES if task.service == JOB else Guarantee.NO_STOP):
                 require(task in running, f"task {task.id} of {task.service} on {task.host.name} has stopped")
 
+    def _may_be_fenced(self, task: RunningTask) -> bool:
+        if not self._is_granted(StopException.FENCING, task.host):
+            return False
+        if task.service in self._site.volume_writers:
+            return not self._is_granted(StopException.FREEZE, task.host)  # a frozen task must resume
+        return task.service == SOLE_WRITER and len(self._site.managers) > 1
+
     def _count_exception(self, exception: StopException, action: str) -> None:
         log(f"  {action}, to prevent {exception.prevents}")
         self._counts[exception.name] += 1
 
     def _check_replacements_came_first(self) -> None:
-        """Check that each stateless service always had as many web servers as the disturbance itself left it. There is no exception."""
+        """Check that each stateless service always had as many processes as the disturbance itself left it. There is no exception."""
         first = self._samples[0]
-        for service in self._site.stateless_services:
+        for service in self._stateless_services:
             spared = sum(task.service == service and task.host not in self.powered_off for task in self._tasks)
             with self.checking(Guarantee.REPLACED_FIRST):
                 for sample in self._samples:
                     count = sum(instance.service == service for instance in sample.instances)
                     elapsed = sample.at - first.at
-                    require(count >= spared, f"{service} had {count} of {spared} web servers after {elapsed:.0f} s")
+                    require(count >= spared, f"{service} had {count} of {spared} processes after {elapsed:.0f} s")
 
     def _check_no_run_started(self, running: set[RunningTask]) -> None:
         """Compare processes too, because a run could also start again as the same task."""
@@ -264,7 +322,11 @@ class Oracle:
             missing = acknowledged.keys() - retry(client.read_rows)
 
         if has_failed_over:
-            self._lost_rows |= {row for row in missing if acknowledged[row] > self._replicated_until}
+            lost = {row for row in missing - self._lost_rows if acknowledged[row] > self._replicated_until}
+            log(f"  the failover has lost {len(lost)} rows")
+            with self.checking(Guarantee.BOUNDED_LOSS):
+                consistency.require_bounded_loss([acknowledged[row] for row in lost], MAX_LOSS * load_factor())
+            self._lost_rows |= lost
         with self.checking(Guarantee.NO_LOSS):
             require(missing <= self._lost_rows, f"rows {sorted(missing - self._lost_rows)} are missing")
 

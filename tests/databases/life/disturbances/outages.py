@@ -11,7 +11,15 @@ from examples.lab.host import Host, ProcessScope
 from examples.lab.layout import OUTSIDE, PRIVATE_GATEWAY
 from tests.databases.life.disturbances.oracle import Oracle
 from tests.databases.life.disturbances.site import DisturbedSite
-from tests.harness.stop_exceptions import DEAD_HOST_GRACE_PERIOD, FAILOVER_AFTER, FREEZE_AFTER, NODE_WAIT, StopException
+from tests.databases.life.site import retry
+from tests.harness.stop_exceptions import (
+    DEAD_HOST_GRACE_PERIOD,
+    FAILOVER_AFTER,
+    FENCE_AFTER,
+    FREEZE_AFTER,
+    NODE_WAIT,
+    StopException,
+)
 
 LATE_NETWORK_DELAY = 10  # seconds between a daemon's start and that of its network
 
@@ -33,6 +41,7 @@ class Outages:
         survivors = site.others(hosts)
         self._oracle.expect_power_off(hosts)
         self._grant_freeze_if_isolated([survivors])
+        self._grant_fencing_without_quorum([survivors])
         self._grant_failover(survivors)
 
         site.lab.each(Host.kill, hosts)
@@ -75,12 +84,31 @@ class Outages:
         main_side = max(sides, key=site.is_quorum)
         self._grant_freeze_if_isolated(sides)
         self._grant_replacements(main_side, site.others(main_side))
+        self._grant_fencing_without_quorum(sides)
         self._grant_failover(main_side)
 
         for side in sides[:-1]:
             site.lab.cut(join_names(side))
         with self._oracle.checking_deadlines(main_side):
             yield
+
+    @contextmanager
+    def link_cut(self, ends: Sequence[Host]) -> Iterator[None]:
+        """Cut only the link between two servers. One of them is silent if the other is the leader."""
+        site = self._site
+        leader = retry(site.leader)
+        primary = self._oracle.primary
+        if primary in ends:
+            self._grant_freeze_if_isolated([[primary, *site.others(ends)]])
+        if leader in ends:
+            silent = [host for host in ends if host is not leader]
+            self._grant_replacements(site.others(silent), silent)
+            self._oracle.grant(StopException.FENCING, silent, after=FENCE_AFTER)
+            self._grant_failover(site.others(silent))
+
+        site.lab.cut(ends[0].name, ends[1].name)
+        yield
+        site.lab.heal()
 
     @contextmanager
     def address_loss(self, host: Host) -> Iterator[None]:
@@ -143,15 +171,21 @@ class Outages:
     # -- exceptions
 
     def _grant_freeze_if_isolated(self, sides: Sequence[Sequence[Host]]) -> None:
-        """Allow a freeze if another server could take the volume over, and the primary reaches no manager or replica."""
+        """Allow a freeze if another server could take the volume over, and the primary reaches neither its replica nor a quorum."""
         site = self._site
         primary = self._oracle.primary
         if site.managers == [primary]:
             return
 
-        peers = {*site.managers, self._oracle.replica} - {primary}
-        if any(primary in side and peers.isdisjoint(side) for side in sides):
-            self._oracle.grant(StopException.FREEZE, [primary])
+        for side in sides:
+            if primary in side and self._oracle.replica not in side and not site.is_quorum(side):
+                self._oracle.grant(StopException.FREEZE, [primary])
+
+    def _grant_fencing_without_quorum(self, sides: Sequence[Sequence[Host]]) -> None:
+        """Allow fencing on the sides of three managers that have no quorum. The sole writer's lease ends there."""
+        for side in sides:
+            if len(self._site.managers) > 1 and not self._site.is_quorum(side):
+                self._oracle.grant(StopException.FENCING, side, after=FENCE_AFTER)
 
     def _grant_replacements(self, main_side: Sequence[Host], silent: Sequence[Host]) -> None:
         if self._site.is_quorum(main_side) and not self._site.are_starts_blocked:

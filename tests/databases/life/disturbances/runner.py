@@ -31,7 +31,7 @@ class Step(NamedTuple):
 
 
 def generate_steps(seed: int, count: int, servers: int) -> list[Step]:
-    """Return shuffled rounds of at most 20 steps, each of which has every kind."""
+    """Return shuffled rounds of at most 24 steps, each of which has every kind."""
     generator = random.Random(seed)
     names = [name for name, kind in KINDS.items() if servers >= kind.min_servers]
     steps: list[Step] = []
@@ -90,7 +90,7 @@ def run_disturbances(topology: Topology, steps: Sequence[Step], disk: Path, rele
     """Run the steps, and print how often each kind, guarantee and exception applied. Raises InvariantViolation or LabError."""
     counts = Counter[str]()
     log(f"starting {topology.servers} servers with {release or 'the checkout'}")
-    with disturbed_site(topology, disk, release=release) as site, keep_logs_on_failure(site.lab):
+    with disturbed_site(topology, disk, release=release, has_extras=True) as site, keep_logs_on_failure(site.lab):
         try:
             _run_steps(site, topology, steps, counts)
         except Exception:

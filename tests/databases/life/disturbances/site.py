@@ -1,6 +1,7 @@
 """Runs a site, a long job on each server, and PostgreSQL with one replica. Daemons and the volume have default settings.
 
 Each server also has the only task of a stateless service, its *page*, which any other server could run.
+With `has_extras`, the stack also has the services of extras.py, and every page but the first has a sidecar.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from typing import Any, NamedTuple
 
 from examples.lab.host import Host
 from tests.databases.life import disks
+from tests.databases.life.disturbances import extras
+from tests.databases.life.disturbances.extras import LEDGER, LOG_VOLUME, MIGRATION, SOLE_WRITER, STARTUP_DIRECTORY
 from tests.databases.life.site import TIMER_ALLOWANCE, Site, require, retry
 from tests.databases.row_cluster import STACK, VOLUME
 from tests.harness import warm
@@ -29,17 +32,22 @@ CACHE = "cache"
 DISK_SIZE = 4 << 30  # bytes
 
 _JOB_COMMAND = ["sleep", "1000d"]
-_STARTUP_DIRECTORY = "/etc/startup"  # on each server; no web server finishes starting while it contains `blocked`
+
+
+def _short_name(name: str) -> str:
+    return name.removeprefix(f"{STACK}_")
 
 
 def route_hostname(service: str) -> str:
-    return f"{service.removeprefix(f'{STACK}_')}.internal"
+    return f"{_short_name(service)}.internal"
 
 
 def identify_service(command: Sequence[str]) -> str:
     """Return the service whose application has this command line, or ""."""
     match command:
         case [_, "httpd", *_, "-r", service]:
+            return service
+        case ["sh", "-c", _, service] if service.startswith(f"{STACK}_"):
             return service
         case [program, "-D", "/data/db", *_] if program.endswith("/postgres"):
             return DATABASE
@@ -58,7 +66,7 @@ def _stateless_service(service: str, busybox: str) -> dict[str, Any]:
         "init": True,
         "restart": "always",
         "command": _server_command(service, busybox),
-        "volumes": [f"{_STARTUP_DIRECTORY}:/startup:ro"],
+        "volumes": [f"{STARTUP_DIRECTORY}:/startup:ro"],
         "x-shoal": {"web": {"address": f"http://{route_hostname(service)}", "port": 80}},
     }
 
@@ -74,13 +82,25 @@ class Topology(NamedTuple):
 class DisturbedSite(Site):
     """The first server is a manager. The last one is the volume's primary, and the one before it has the replica."""
 
-    def __init__(self, cluster_lab: ClusterLab, registry: Upstream, copies: int) -> None:
+    def __init__(self, cluster_lab: ClusterLab, registry: Upstream, copies: int, *, has_extras: bool) -> None:
         super().__init__(cluster_lab, registry, len(cluster_lab.hosts))
         self._copies = copies
         self.nat_host: Host | None = None
         self.pages = {f"{STACK}_page{number}": host for number, host in enumerate(cluster_lab.hosts, 1)}
         self.stateless_services = [WEB, *self.pages]
         self.are_starts_blocked = False
+
+        self.has_extras = has_extras
+        self.volumes = [VOLUME]
+        self.volume_writers = [DATABASE]
+        self.sidecars: dict[str, str] = {}  # their owners
+        self.homes = self.pages.copy()  # the server on which each of these services starts a step
+        self.sole_writer_version = 1
+        if has_extras:
+            self.volumes.append(LOG_VOLUME)
+            self.volume_writers.append(LEDGER)
+            self.sidecars = {f"{page}-sidecar": page for page in [*self.pages][1:]}
+            self.homes[SOLE_WRITER] = cluster_lab.hosts[-1]
 
     @property
     def workers(self) -> list[Host]:
@@ -111,10 +131,13 @@ class DisturbedSite(Site):
     def create(self) -> None:
         for host in self.lab.hosts:
             self.join(host, "--advertise-addr", host.ip, as_manager=host.is_manager)
-            host.run("mkdir", _STARTUP_DIRECTORY)
+            host.run("mkdir", STARTUP_DIRECTORY, extras.SHARED_DIRECTORY)
+            self._label(host, {MIGRATION: "allowed"})
+        if self.has_extras:
+            self.shoal("swarm", "update", "--shared-paths", extras.SHARED_DIRECTORY)
         self._create_project()
         self._place_volume()
-        with self._confining_pages(self.pages):
+        with self._confining(self.homes):
             self.deploy()
         self.start_missing_jobs()
 
@@ -122,17 +145,19 @@ class DisturbedSite(Site):
         others = self.members[:-1]
         for host in others:
             self.shoal("node", "update", "--availability", "pause", host.name)
-        self._deploy_services({"db": self._database_service()})
+        self._deploy_with_database({})
         for host in reversed(others):
             self.shoal("node", "update", "--availability", "active", host.name)
             retry(partial(self.require_replica, since=0))
 
     def require_replica(self, since: float) -> None:
         if self.size > 1:
-            require(disks.replica_time(self.replica()) > since, "the volume has no current replica")
+            replica = self.replica()
+            for volume in self.volumes:
+                require(disks.replica_time(replica, volume) > since, f"{volume} has no current replica")
 
-    def deploy(self) -> None:
-        """Deploy a new release of the site, and leave the other services unchanged."""
+    def deploy(self, *, wait: bool = True) -> None:
+        """Deploy a new release of the site, which runs the migration first. The other services stay unchanged."""
         web = _stateless_service(WEB, "/busybox") | {
             "build": ".",
             "healthcheck": {
@@ -149,17 +174,45 @@ class DisturbedSite(Site):
             "command": _JOB_COMMAND,
             "x-shoal": {"schedule": "0 3 29 2 *"},  # runs are started by command
         }
-        pages = {page.removeprefix(f"{STACK}_"): self._page_service(page) for page in self.pages}
-        self._deploy_services({"db": self._database_service(), "report": report, "web": web, **pages})
+        services = {JOB: report, WEB: web, **{page: self._page_service(page) for page in self.pages}}
+        if self.has_extras:
+            web["depends_on"] = {_short_name(MIGRATION): {"condition": "service_completed_successfully"}}
+            services[MIGRATION] = extras.migration_service(self.external_image)
+            services[SOLE_WRITER] = extras.sole_writer_service(self.external_image, self.sole_writer_version)
+        for sidecar, owner in self.sidecars.items():
+            services[sidecar] = extras.sidecar_service(sidecar, self.external_image, _short_name(owner))
+        self._deploy_with_database(services, wait=wait)
 
     def _page_service(self, page: str) -> dict[str, Any]:
-        return _stateless_service(page, "busybox") | {
-            "image": self.external_image,
-            "deploy": {"placement": {"constraints": [f"node.labels.{page}==allowed"]}},
-        }
+        return _stateless_service(page, "busybox") | {"image": self.external_image} | extras.placement_by_label(page)
 
-    def _deploy_services(self, services: dict[str, object]) -> None:
-        self._deploy(services, {"x-shoal": {"copies": self._copies}})
+    def _deploy_with_database(self, others: dict[str, Any], *, wait: bool = True) -> None:
+        services = {DATABASE: self._database_service(), **others}
+        if self.has_extras:
+            services[LEDGER] = extras.ledger_service(self.external_image)
+        self._deploy(
+            {_short_name(name): service for name, service in services.items()},
+            {_short_name(name): {"x-shoal": {"copies": self._copies}} for name in self.volumes},
+            wait=wait,
+        )
+
+    @contextmanager
+    def migrating(self, host: Host) -> Iterator[None]:
+        """Start a deploy whose migration runs on this server until the block ends. Any other server could run it too."""
+        marker = f"{STARTUP_DIRECTORY}/migrating"
+        for member in self.members:
+            member.run("touch", marker)
+        with self._confining({MIGRATION: host}):
+            self.deploy(wait=False)
+            retry(partial(_require_task, host, MIGRATION))
+        yield
+        for member in self.members:
+            member.run("rm", marker)
+
+    def count_ledger_records(self, volume: str) -> dict[str, int]:
+        """Return the number of records in each of the ledger's files on the primary."""
+        files = disks.volume_directory(self.primary(), volume).glob(f"{extras.LEDGER_FILE_PREFIX}*")
+        return {file.name: file.stat().st_size for file in files}
 
     def start_missing_jobs(self) -> None:
         """Start runs until each server has one. The scheduler spreads them."""
@@ -177,7 +230,7 @@ class DisturbedSite(Site):
             f"--replicas={self.size}",
             "--init",
             "--mount=type=volume,target=/cache",
-            f"--mount=type=bind,source={_STARTUP_DIRECTORY},target=/startup,readonly",
+            f"--mount=type=bind,source={STARTUP_DIRECTORY},target=/startup,readonly",
             "--health-cmd=wget -qO- http://127.0.0.1/",
             "--health-start-interval=1s",
             "--health-start-period=10m",
@@ -188,25 +241,25 @@ class DisturbedSite(Site):
             _require_task(host, CACHE)
 
     def restore_placement(self) -> None:
-        """Return the volume and the pages to their servers, so that every step starts with the same layout."""
+        """Return the volumes, the pages and the sole writer to their servers, so that every step starts with the same layout."""
         if self.primary() is not self.members[-1]:
             self.shoal("volume", "move", VOLUME, self.members[-1].name)
 
-        moved = {page: host for page, host in self.pages.items() if not service_containers(host, page)}
+        moved = {service: host for service, host in self.homes.items() if not service_containers(host, service)}
         if moved:
-            with self._confining_pages(moved):
-                for page, host in moved.items():
-                    retry(partial(_require_task, host, page))
+            with self._confining(moved):
+                for service, host in moved.items():
+                    retry(partial(_require_task, host, service))
 
     @contextmanager
-    def _confining_pages(self, pages: dict[str, Host]) -> Iterator[None]:
-        """Allow each of these pages only on its server, and afterwards on all servers."""
+    def _confining(self, homes: dict[str, Host]) -> Iterator[None]:
+        """Allow each of these services only on its server, and afterwards on all servers."""
         for host in self.members:
-            labels = {page: "allowed" if host is server else "denied" for page, server in pages.items()}
+            labels = {service: "allowed" if host is home else "denied" for service, home in homes.items()}
             self._label(host, labels)
         yield
         for host in self.members:
-            self._label(host, dict.fromkeys(pages, "allowed"))
+            self._label(host, dict.fromkeys(homes, "allowed"))
 
     def _label(self, host: Host, labels: dict[str, str]) -> None:
         options = [f"--label-add={name}={value}" for name, value in labels.items()]
@@ -216,12 +269,12 @@ class DisturbedSite(Site):
         """Keep new web servers from becoming ready, like an application that starts slowly."""
         self.are_starts_blocked = True
         for host in self.members:
-            host.run("touch", f"{_STARTUP_DIRECTORY}/blocked")
+            host.run("touch", f"{STARTUP_DIRECTORY}/blocked")
 
     def unblock_starts(self) -> None:
         if self.are_starts_blocked:
             for host in self.members:
-                host.run("rm", f"{_STARTUP_DIRECTORY}/blocked")
+                host.run("rm", f"{STARTUP_DIRECTORY}/blocked")
         self.are_starts_blocked = False
 
     def run_status(self, host: Host) -> tuple[int, str]:
@@ -237,7 +290,13 @@ def _require_task(host: Host, service: str) -> None:
 
 @contextmanager
 def disturbed_site(
-    topology: Topology, disk: Path, *, release: str | None = None, copies: int = 1, has_nat: bool = True
+    topology: Topology,
+    disk: Path,
+    *,
+    release: str | None = None,
+    copies: int = 1,
+    has_nat: bool = True,
+    has_extras: bool = False,
 ) -> Iterator[DisturbedSite]:
     """Start the hosts and the registry of a site that is not created yet.
 
@@ -255,7 +314,7 @@ def disturbed_site(
         upstream(cluster_lab) as registry,
         warm.use_fork_server(),
     ):
-        site = DisturbedSite(cluster_lab, registry, copies)
+        site = DisturbedSite(cluster_lab, registry, copies, has_extras=has_extras)
         if release:
             site.client_source = install_release(release) / "source"
         if has_nat:
