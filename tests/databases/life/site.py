@@ -202,7 +202,7 @@ class Site:
 
     def _database_service(self) -> dict[str, Any]:
         image = f"{UPSTREAM}/database:{self._database_version}"
-        return database_service(NETWORKED_POSTGRES) | {"image": image, "ports": ["5432:5432"]}
+        return database_service(NETWORKED_POSTGRES) | {"image": image, "ports": ["0.0.0.0:5432:5432"]}
 
     def deploy(self) -> None:
         """Deploy a new release of the web server, and the newest image of the database."""
