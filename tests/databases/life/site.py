@@ -217,14 +217,14 @@ class Site:
         volume = {"x-shoal": {"copies": self.size - 1, "failover_after": f"{FAILOVER_AFTER}s", "every": "3s"}}
         self._deploy({"db": database, "store": store_service(database["image"]), "web": web}, {"data": volume})
 
-    def _deploy(self, services: dict[str, Any], volumes: dict[str, Any], *, wait: bool = True) -> None:
+    def _deploy(self, services: dict[str, Any], volumes: dict[str, Any]) -> None:
         file = self._project / "compose.json"
         file.write_text(json.dumps({"services": services, "volumes": volumes}))
 
         self._deploy_count += 1
         self.release = self._deploy_count
         (self._project / "index.html").write_text(str(self.release))
-        self.shoal("up", "--wait" if wait else "--detach", "--build", "-f", str(file))
+        self.shoal("up", "--wait", "--build", "-f", str(file))
 
     def create(self) -> None:
         *servers, spare = self.lab.hosts

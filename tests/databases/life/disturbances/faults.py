@@ -198,7 +198,7 @@ class Disturbances:
 
     def cut_during_deploy(self, seconds: int, hosts: Sequence[Host]) -> None:
         """Cut off the server that runs a deploy's migration. The deploy must finish once it returns."""
-        host = next(host for host in hosts if self._site.managers != [host])
+        host = next(host for host in hosts if host is not self._site.managers[0])  # which the client uses
         self._oracle.expect_deploy(WEB)
         with self._site.migrating(host), self._outages.cut(host):
             time.sleep(seconds)
@@ -208,13 +208,12 @@ class Disturbances:
         site = self._site
         host = site.homes[SOLE_WRITER]
         self._oracle.expect_deploy(WEB)
-        with site.migrating(host), self._outages.cut(host):
+        with site.migrating(host) as supersede, self._outages.cut(host):
             time.sleep(seconds / 2)
 
             self._oracle.expect_deploy(WEB, SOLE_WRITER)
-            site.sole_writer_version += 1
             with self._oracle.checking(Guarantee.DEPLOY_WORKS):
-                site.deploy(wait=False)
+                supersede()
             time.sleep(seconds / 2)
 
     # -- addresses

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -95,7 +96,7 @@ class DisturbedSite(Site):
         self.volume_writers = [DATABASE]
         self.sidecars: dict[str, str] = {}  # their owners
         self.homes = self.pages.copy()  # the server on which each of these services starts a step
-        self.sole_writer_version = 1
+        self._sole_writer_version = 1
         if has_extras:
             self.volumes.append(LOG_VOLUME)
             self.volume_writers.append(LEDGER)
@@ -156,7 +157,7 @@ class DisturbedSite(Site):
             for volume in self.volumes:
                 require(disks.replica_time(replica, volume) > since, f"{volume} has no current replica")
 
-    def deploy(self, *, wait: bool = True) -> None:
+    def deploy(self) -> None:
         """Deploy a new release of the site, which runs the migration first. The other services stay unchanged."""
         web = _stateless_service(WEB, "/busybox") | {
             "build": ".",
@@ -178,36 +179,53 @@ class DisturbedSite(Site):
         if self.has_extras:
             web["depends_on"] = {_short_name(MIGRATION): {"condition": "service_completed_successfully"}}
             services[MIGRATION] = extras.migration_service(self.external_image)
-            services[SOLE_WRITER] = extras.sole_writer_service(self.external_image, self.sole_writer_version)
+            services[SOLE_WRITER] = extras.sole_writer_service(self.external_image, self._sole_writer_version)
         for sidecar, owner in self.sidecars.items():
             services[sidecar] = extras.sidecar_service(sidecar, self.external_image, _short_name(owner))
-        self._deploy_with_database(services, wait=wait)
+        self._deploy_with_database(services)
 
     def _page_service(self, page: str) -> dict[str, Any]:
         return _stateless_service(page, "busybox") | {"image": self.external_image} | extras.placement_by_label(page)
 
-    def _deploy_with_database(self, others: dict[str, Any], *, wait: bool = True) -> None:
+    def _deploy_with_database(self, others: dict[str, Any]) -> None:
         services = {DATABASE: self._database_service(), **others}
         if self.has_extras:
             services[LEDGER] = extras.ledger_service(self.external_image)
         self._deploy(
             {_short_name(name): service for name, service in services.items()},
             {_short_name(name): {"x-shoal": {"copies": self._copies}} for name in self.volumes},
-            wait=wait,
         )
 
     @contextmanager
-    def migrating(self, host: Host) -> Iterator[None]:
-        """Start a deploy whose migration runs on this server until the block ends. Any other server could run it too."""
+    def migrating(self, host: Host) -> Iterator[Callable[[], None]]:
+        """Start a deploy whose migration runs on this server until the block ends. Any other server could run it too.
+
+        Yields a function that supersedes the deploy with one that also changes the sole writer. The last deploy must succeed.
+        """
         marker = f"{STARTUP_DIRECTORY}/migrating"
+        deploys: list[Future[None]] = []
+
+        def supersede() -> None:
+            self._sole_writer_version += 1
+            deploys.append(pool.submit(self.deploy))
+            retry(self._require_new_sole_writer_spec)
+
         for member in self.members:
             member.run("touch", marker)
-        with self._confining({MIGRATION: host}):
-            self.deploy(wait=False)
-            retry(partial(_require_task, host, MIGRATION))
-        yield
-        for member in self.members:
-            member.run("rm", marker)
+        with ThreadPoolExecutor() as pool:
+            try:
+                with self._confining({MIGRATION: host}):
+                    deploys.append(pool.submit(self.deploy))
+                    retry(partial(_require_task, host, MIGRATION))
+                yield supersede
+            finally:
+                for member in self.members:
+                    member.run("rm", marker)
+        deploys[-1].result()
+
+    def _require_new_sole_writer_spec(self) -> None:
+        environment = self.call(f"/services/{SOLE_WRITER}")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
+        require(f"VERSION={self._sole_writer_version}" in environment, f"the deploy has not updated {SOLE_WRITER}")
 
     def count_ledger_records(self, volume: str) -> dict[str, int]:
         """Return the number of records in each of the ledger's files on the primary."""
