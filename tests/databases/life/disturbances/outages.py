@@ -11,7 +11,6 @@ from examples.lab.host import Host, ProcessScope
 from examples.lab.layout import OUTSIDE, PRIVATE_GATEWAY
 from tests.databases.life.disturbances.oracle import Oracle
 from tests.databases.life.disturbances.site import DisturbedSite
-from tests.databases.life.site import retry
 from tests.harness.stop_exceptions import (
     DEAD_HOST_GRACE_PERIOD,
     FAILOVER_AFTER,
@@ -94,14 +93,13 @@ class Outages:
 
     @contextmanager
     def link_cut(self, ends: Sequence[Host]) -> Iterator[None]:
-        """Cut only the link between two servers. One of them is silent if the other is the leader."""
+        """Cut only the link between two servers. A server is silent only if it then reaches no manager."""
         site = self._site
-        leader = retry(site.leader)
         primary = self._oracle.primary
         if primary in ends:
             self._grant_freeze_if_isolated([[primary, *site.others(ends)]])
-        if leader in ends:
-            silent = [host for host in ends if host is not leader]
+        if len(site.managers) == 1 and site.managers[0] in ends:
+            silent = [host for host in ends if host not in site.managers]
             self._grant_replacements(site.others(silent), silent)
             self._oracle.grant(StopException.FENCING, silent, after=FENCE_AFTER)
             self._grant_failover(site.others(silent))
