@@ -105,12 +105,15 @@ def test_old_snapshot_without_a_report_fails_over_on_time() -> None:
     assert [primary_after(volume, 61)] == before.replicas
 
 
-def boot_primary(volume: SimulatedVolume, *, downtime: int, uptime: int) -> None:
-    """Report the lags of a primary that was off for a while, and has completed no sync since."""
+def boot_primary(volume: SimulatedVolume, *, downtime: int, uptime: int, clock_error: int = 0) -> None:
+    """Report the lags of a primary that was off for a while, and has completed no sync since.
+
+    Its clock is `clock_error` seconds ahead when its daemon starts, and is corrected right afterward.
+    """
     cluster = volume.cluster
     cluster.advance(downtime)
     tracker = ReplicaLagTracker()
-    tracker.set_placement(volume.placement, 0, cluster.now)
+    tracker.set_placement(volume.placement, 0, cluster.now + timedelta(seconds=clock_error))
     for now in range(0, uptime + 1, 10):
         tracker.update(volume.placement, now, cluster.now, unreachable=(), failed=())
         state = VolumeState(epoch=volume.placement.epoch, replica_lags=tracker.report)
@@ -130,6 +133,16 @@ def test_downtime_of_the_primary_does_not_count_as_lost_writes(
     for uptime in uptimes:
         boot_primary(volume, downtime=3600, uptime=uptime)
     assert reported_lag(volume.placement, replica) < timedelta(minutes=5)
+
+    volume.cluster.set_node(primary, state="down")
+    assert primary_after(volume, 310) == (replica if fails_over else primary)
+
+
+@pytest.mark.parametrize(("failing", "uptime", "fails_over"), [(0, 20, True), (0, 600, False), (240, 20, False)])
+def test_clock_that_is_set_back_after_a_boot_hides_no_lag(failing: int, uptime: int, fails_over: bool) -> None:
+    volume = deploy(2)
+    primary, replica = fail_syncs(volume, failing)
+    boot_primary(volume, downtime=3600, uptime=uptime, clock_error=7200)
 
     volume.cluster.set_node(primary, state="down")
     assert primary_after(volume, 310) == (replica if fails_over else primary)

@@ -23,6 +23,7 @@ OVERDUE_AFTER = 15.0  # seconds without a completed sync, after which those to a
 FAILING_AFTER = 90.0  # likewise for any other error
 _MIN_REFRESH_INTERVAL = 10.0  # seconds
 _REFRESH_RATIO = 0.1  # of the lag
+_CLOCK_TOLERANCE = timedelta(seconds=1)
 
 
 @dataclass
@@ -91,6 +92,7 @@ class ReplicaLagTracker:
                 written_at = EPOCH
             elif now >= replica.refreshed_at + refresh_interval:
                 written_at = wall_time
+                previous = _with_corrected_boot_time(previous, now, wall_time)
                 replica.refreshed_at = now
 
             pending = now - replica.pending_since
@@ -101,6 +103,14 @@ class ReplicaLagTracker:
         has_changed = report != self.report
         self.report = report
         return has_changed
+
+
+def _with_corrected_boot_time(lag: ReplicaLag, now: float, wall_time: datetime) -> ReplicaLag:
+    """Follow a clock that was set back, as is common after a boot. The managers would otherwise subtract the step from the lag."""
+    booted_at = wall_time - timedelta(seconds=now)
+    if booted_at < lag.booted_at - _CLOCK_TOLERANCE:
+        return replace(lag, booted_at=booted_at)
+    return lag
 
 
 def _is_overdue(replica: _Replica, placement: VolumePlacement, now: float) -> bool:
