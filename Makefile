@@ -253,7 +253,7 @@ test-databases:
 # Reboots, restores and replaces servers at random: STEPS events each on two and three servers, on fresh seeds.
 # Then applies DISTURBANCES that must neither cause an outage nor let one last, to each of four clusters.
 STEPS := 50
-DISTURBANCES := 20
+DISTURBANCES := 24
 test-server-life:
 	@packaging/setup databases
 	$(PY) -m tests.databases.operations life --servers 2 --steps $(STEPS)

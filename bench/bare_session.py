@@ -64,7 +64,9 @@ class BareSession(ManagerSession):
             lease=_stub(
                 run=_skip,
                 recover=_ignore,
+                set_tasks=_ignore,
                 set_desired=_ignore,
+                confirmed_leases=[],
                 record_leader_ack=_ignore,
                 record_node_removal=_ignore,
                 heartbeat_timestamp=lambda: 0.0,
