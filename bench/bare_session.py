@@ -13,6 +13,8 @@ from worker.agent.connection import CurrentConnection
 from worker.agent.metrics import SessionMetrics
 from worker.agent.networks.service_networks import ServiceNetworkProgrammer
 from worker.agent.session.client import ManagerSession
+from worker.storage.fencing.held_promises import HeldPromises
+from worker.storage.fencing.offer_file import OfferFile
 
 
 def _ignore(*_: object, **__: object) -> None:
@@ -70,7 +72,7 @@ class BareSession(ManagerSession):
                 record_leader_ack=_ignore,
                 record_node_removal=_ignore,
                 heartbeat_timestamp=lambda: 0.0,
-                held_promises=_stub(begin_session=_ignore),
+                held_promises=HeldPromises(time.monotonic, OfferFile(settings.state, "boot")),
             ),
             volumes=_stub(
                 hand_over_moving_volumes=_skip,
