@@ -10,7 +10,7 @@ from common.model import Node, Service, Task, TaskState, VolumePlacement, Volume
 from manager.state.services.dependencies import UPDATING_STATES
 from manager.state.tasks.slots import should_task_run
 from tests.harness.store_invariants import find_invariant_violations
-from tests.simulation.disturbances.application import GROUP, JOB, LONG_JOBS, MIGRATION, SITE, STORE
+from tests.simulation.disturbances.application import GROUP, JOB, LONG_JOBS, MIGRATION, SITE, STORE, WRITER
 from tests.simulation.disturbances.volume import SYNC_INTERVAL
 from tests.simulation.disturbances.world import World
 
@@ -41,6 +41,7 @@ class Convergence:
 
         await self.wait_until("cluster-recovers", explain)
         await self.wait_until("cluster-recovers", self.explain_incomplete_extras)
+        await self.wait_until("cluster-recovers", partial(self._explain_unrenewed_writer, ended_at))
         for name in LONG_JOBS:
             await self.wait_until("cluster-recovers", partial(self._explain_unsettled_job, name))
             if not world.running(name):
@@ -48,6 +49,17 @@ class Convergence:
                 await self.wait_until("cluster-recovers", partial(self.explain_count, name, 1))
         violations = find_invariant_violations(world.view())
         assert not violations, violations
+
+    def _explain_unrenewed_writer(self, since: float) -> str:
+        """A node can be ready while its session still waits for a retransmission. `LeaseContact` assumes a fresh lease."""
+        world = self._world
+        if not world.has_leases:
+            return ""
+
+        for container in world.running(WRITER):
+            if world.daemons[container.runtime.host].lease.lease_clock.last_acked_heartbeat <= since:
+                return "the managers do not renew the writer's lease"
+        return ""
 
     def _explain_unsettled_job(self, name: str) -> str:
         has_ended = not self.list_desired_tasks(name) and not self._world.running(name)

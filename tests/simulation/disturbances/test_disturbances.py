@@ -160,6 +160,8 @@ SEQUENCES = {
     "deploy moves a sidecar group": "cluster job=node3 poll=1; deploy-during node2 20 cut node1 58 node3,node2 2",
     "deploy just after a power cut": "cluster managers=3 job=node2 poll=1; deploy-during node2 0 kill node2 90 0",
     "leased writer without a quorum": "cluster managers=3 job=node3 poll=1; stop-managers node1,node2 70 node1,node2,node3 0",
+    "split follows a cut of the writer's session": "cluster servers=4 managers=3 store=node2 job=node3 poll=1 seed=4; "
+    "stop-managers node1,node2,node3 2.5 node2,node4,node3,node1 2; cut node1 1 node4,node2,node3 0.5 exact; split node3,node4 40",
     "only manager's disk stalls": "cluster servers=2 store=node2 poll=1; stall-disk node1 80",
     "leased writer's disk hangs": "cluster managers=3 store=node3 job=node1 poll=1; stall-disk node1 200",
     "primary on the minority side": "cluster servers=4 managers=3 store=node4 volumes=2 poll=1; split node3,node4 70",
