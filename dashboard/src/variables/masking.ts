@@ -3,7 +3,7 @@
 export const MASK = "***";
 const MIN_SECRET_LENGTH = 6; // shorter values, such as "1" or "true", occur in other settings by chance
 const INTERNAL_LABEL =
-  /^(com\.docker\.(stack|compose|swarm)\.|shoal\.(as-project|retains-data|volumes-renewed|one-off|project-|build))/;
+  /^(com\.docker\.(stack|compose|swarm)\.|shoal\.(as-project|default-restart|retains-data|volumes-renewed|one-off|project-|build))/;
 const NAME_KEYS = new Set(["image", "name", "source", "target"]);
 
 export const isInternalLabel = (name: string): boolean => INTERNAL_LABEL.test(name);
