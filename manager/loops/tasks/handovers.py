@@ -10,6 +10,7 @@
 
 A node that returns from a power failure needs a moment to report its dead tasks. A successor that has started therefore keeps
 running for STATUS_REPORT_PERIOD. One with a writable mount is withdrawn immediately, because it may write to the original's data.
+The same period applies if a member's only task is assigned next to the successor, because it may have started since its last report.
 """
 
 from __future__ import annotations
@@ -74,14 +75,15 @@ def settle_handover(view: StoreView, service: Service, original: Task, key: str)
     live = [task for task in successors if should_task_run(task)]
     report_deadline = pending_deadline(original.updated_at, STATUS_REPORT_PERIOD, view.now)
     can_overlap = writes_to_no_mount(view, service, original)
-    if report_deadline and can_overlap and any(map(has_task_started, live)):
+    moved = [task for successor in live for task in _list_moved_member_tasks(view, service, successor, original)]
+    if report_deadline and can_overlap and (moved or any(map(has_task_started, live))):
         yield Requeue(key, report_deadline)
         return
 
     is_behind = is_stateless(view, service, original) and any(
         _has_head_start(successor, original) for successor in live
     )
-    is_behind = is_behind or any(_has_taken_member(view, service, successor, original) for successor in live)
+    is_behind = is_behind or any(map(has_task_started, moved))
     is_superseded = any(_supersedes(service, successor, original) for successor in live)
     yield from _end_handover(view, original, keeps_original=not (is_behind or is_superseded))
 
@@ -139,14 +141,12 @@ def _supersedes(service: Service, successor: Task, original: Task) -> bool:
     return original.status.state is not TaskState.RUNNING and _is_ready(service, successor, original)
 
 
-def _has_taken_member(view: StoreView, service: Service, successor: Task, original: Task) -> bool:
-    """Return whether a member of the group has started next to the successor, and a deploy or a crash has ended its own original."""
+def _list_moved_member_tasks(view: StoreView, service: Service, successor: Task, original: Task) -> Iterator[Task]:
+    """Yield the tasks next to the successor of the group's members whose own original a deploy or a crash has ended."""
     for member in list_other_members(view, service):
         tasks = [*list_live_tasks(view, member)]
-        has_started = any(task.node_id == successor.node_id and has_task_started(task) for task in tasks)
-        if has_started and not any(task.node_id == original.node_id for task in tasks):
-            return True
-    return False
+        if not any(task.node_id == original.node_id for task in tasks):
+            yield from (task for task in tasks if task.node_id and task.node_id == successor.node_id)
 
 
 def _has_head_start(successor: Task, original: Task) -> bool:

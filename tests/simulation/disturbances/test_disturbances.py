@@ -158,6 +158,9 @@ SEQUENCES = {
     "both servers reboot in turn": "cluster servers=2 store=node2 poll=1; reboot node1,node2 70 2",
     "deploy during a cut": "cluster servers=2 job=node2 poll=1; deploy-during node2 7 cut node2 35 node1 0",
     "deploy moves a sidecar group": "cluster job=node3 poll=1; deploy-during node2 20 cut node1 58 node3,node2 2",
+    "node returns as a moved sidecar starts": (
+        "cluster servers=2 job=node2 poll=1; deploy-during node1 2 stall-daemon node2 15.95"
+    ),
     "deploy just after a power cut": "cluster managers=3 job=node2 poll=1; deploy-during node2 0 kill node2 90 0",
     "leased writer without a quorum": "cluster managers=3 job=node3 poll=1; stop-managers node1,node2 70 node1,node2,node3 0",
     "split follows a cut of the writer's session": "cluster servers=4 managers=3 store=node2 job=node3 poll=1 seed=4; "
@@ -205,6 +208,13 @@ def test_early_host_response_sequence_fails_without_its_rule(monkeypatch: pytest
     monkeypatch.setattr(failure_detection, "_may_be_stalled", ignore_other_hosts)
     with pytest.raises(Violation, match="no-job-dies"):
         run_steps(SEQUENCES["host-responds-before-its-heartbeats"].split("; "))
+
+
+def test_moved_sidecar_sequence_fails_without_its_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node must return in the milliseconds between the sidecar's start and its report."""
+    monkeypatch.setattr(handovers, "_list_moved_member_tasks", lambda *args: ())
+    with pytest.raises(Violation, match="sidecar_group_moved"):
+        run_steps(SEQUENCES["node returns as a moved sidecar starts"].split("; "))
 
 
 @pytest.mark.parametrize(
