@@ -52,7 +52,7 @@ def follow_daily(node: Node) -> None:
         assert "maintenance (503)" in reader.run_through("shoal web ls")
         assert len(node.lab.cluster.running("gallery_web")) == 2
     assert "maintenance" not in reader.run("shoal web ls")
-    reader.run("shoal service scale web=1")  # since 0.9.0, the next guide's deploy would keep the count
+    reader.run("shoal service scale web=1")  # the next guide's deploy would keep the count
 
 
 def follow_deploy(node: Node) -> None:

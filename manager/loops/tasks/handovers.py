@@ -142,7 +142,7 @@ def _supersedes(service: Service, successor: Task, original: Task) -> bool:
 
 
 def _list_moved_member_tasks(view: StoreView, service: Service, successor: Task, original: Task) -> Iterator[Task]:
-    """Yield the tasks next to the successor of the group's members whose own original a deploy or a crash has ended."""
+    """Yield the other members' tasks on the successor's node, for each member that has no live task on the original's node."""
     for member in list_other_members(view, service):
         tasks = [*list_live_tasks(view, member)]
         if not any(task.node_id == original.node_id for task in tasks):

@@ -28,9 +28,9 @@ _CLOCK_TOLERANCE = timedelta(seconds=1)
 
 @dataclass
 class _Replica:
-    """`synced_at` is the start of the last successful sync, or of the tracking. All times are seconds since boot."""
+    """Records the progress of one replica's syncs. All times are seconds since boot."""
 
-    synced_at: float
+    synced_at: float  # the start of the last successful sync, or of the tracking
     has_synced: bool = False
     signature: DirectoryTreeSignature | None = None  # of the volume, if that sync found it idle
     pending_since: float = math.inf  # the start of the first attempt since then
@@ -38,7 +38,10 @@ class _Replica:
 
 
 class ReplicaLagTracker:
-    """`report` holds the value of `VolumeState.replica_lags`. It is replaced, and never changed in place."""
+    """Tracks how far a volume's replicas are behind their primary.
+
+    `report` holds the value of `VolumeState.replica_lags`. It is replaced, and never changed in place.
+    """
 
     def __init__(self) -> None:
         self.report: dict[str, ReplicaLag] = {}
@@ -50,7 +53,7 @@ class ReplicaLagTracker:
         A replica is reported until its first sync, because it may have fallen behind before this daemon started.
         """
         node_ids = {*placement.replicas, *placement.states} - {placement.primary} if placement else set()
-        unsynced = ReplicaLag(at=wall_time, booted_at=wall_time - timedelta(seconds=now))
+        unsynced = ReplicaLag(at=wall_time, booted_at=_compute_boot_time(now, wall_time))
         added = dict.fromkeys(node_ids - self._replicas.keys(), unsynced)
         self.report = {id: lag for id, lag in self.report.items() if id in node_ids} | added
         self._replicas = {id: self._replicas.get(id) or _Replica(now, refreshed_at=now) for id in node_ids}
@@ -105,9 +108,13 @@ class ReplicaLagTracker:
         return has_changed
 
 
+def _compute_boot_time(uptime: float, wall_time: datetime) -> datetime:
+    return wall_time - timedelta(seconds=uptime)
+
+
 def _with_corrected_boot_time(lag: ReplicaLag, now: float, wall_time: datetime) -> ReplicaLag:
     """Follow a clock that was set back, as is common after a boot. The managers would otherwise subtract the step from the lag."""
-    booted_at = wall_time - timedelta(seconds=now)
+    booted_at = _compute_boot_time(now, wall_time)
     if booted_at < lag.booted_at - _CLOCK_TOLERANCE:
         return replace(lag, booted_at=booted_at)
     return lag
