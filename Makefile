@@ -121,6 +121,7 @@ test-integration: compiled
 	    $(addprefix --ignore tests/,$(QUICK_SUITES) $(SEPARATE_SUITES)) tests
 
 test-labs: compiled
+	@packaging/setup databases
 	$(GUARDED_PYTEST) -n 5 $(PARALLEL) $(LONG_LABS)
 
 test-dashboard:
@@ -202,7 +203,7 @@ test-traefik: setup
 # Compares `shoal up` with Compose on Docker Engine, and with the newest Docker Compose instead of Debian's.
 test-compose: setup
 	packaging/peer
-	$(PYTEST) tests/release/development
+	$(PYTEST) tests/release/compose tests/release/development
 	$(PY) -m tests.comparison --steps 2000 --shrink
 	$(PY) -m tests.comparison --swarm --steps 1000 --shrink
 	program=$$($(PY) -m tests.harness.conda docker-compose docker-compose) && "$$program" version && \
@@ -251,7 +252,7 @@ test-databases:
 	$(PY) -m tests.databases.operations mariadb --tour
 
 # Reboots, restores and replaces servers at random: STEPS events each on two and three servers, on fresh seeds.
-# Then applies DISTURBANCES that must neither cause an outage nor let one last, to each of four clusters.
+# Then applies DISTURBANCES that must neither cause an outage nor let one last, to each of five clusters.
 STEPS := 50
 DISTURBANCES := 24
 test-server-life:
@@ -262,6 +263,7 @@ test-server-life:
 	$(PY) -m tests.databases.operations disturbances --servers 2 --steps $(DISTURBANCES)
 	$(PY) -m tests.databases.operations disturbances --servers 3 --steps $(DISTURBANCES)
 	$(PY) -m tests.databases.operations disturbances --servers 3 --managers 1 --steps $(DISTURBANCES)
+	$(PY) -m tests.databases.operations disturbances --servers 4 --steps $(DISTURBANCES)
 	$(PYTEST) tests/databases/life
 
 # Verifies each row of the manual's failure table. The scenarios mostly wait for timeouts, so four run at a time.
@@ -286,6 +288,7 @@ test-postgres-ha:
 CGROUP_V2_TESTS = -m cgroup_v2 $(call marked,cgroup_v2,integration)
 test-cgroup-v2:
 	@packaging/setup vms
+	@packaging/setup databases
 	SSL_CERT_FILE=/dev/null $(PY) -m tests.vms.guest -v $(CGROUP_V2_TESTS)
 
 test-vms:

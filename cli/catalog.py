@@ -76,6 +76,7 @@ CONTAINER = {
 
 IMAGE = {
     "build": CommandEntry(f"{_I}.build:build", "Build an image from a Dockerfile"),
+    "check": CommandEntry(f"{_I}.check:check", "Check whether the services' images have newer versions"),
     "history": CommandEntry(f"{_I}.history:history", "Show the history of an image"),
     "import": CommandEntry(f"{_I}.transfer:import_", "Create an image from a filesystem tarball"),
     "inspect": CommandEntry(f"{_I}.inspect:inspect", "Show details of images"),
@@ -158,6 +159,7 @@ SERVICE = {
     "run": CommandEntry(f"{_SVC}.run:run", "Run a job now"),
     "scale": CommandEntry(f"{_SVC}.scale:scale", "Scale replicated services"),
     "update": CommandEntry(f"{_SVC}.update:update", "Update a service"),
+    "upgrade": CommandEntry(f"{_SVC}.upgrade:upgrade", "Give a service its newer image or base image"),
 }
 
 NODE = {
@@ -379,6 +381,9 @@ NOTIFY = {
 WEB = {
     "ls": CommandEntry("cli.commands.web:ls", "List routes with their services and status"),
     "requests": CommandEntry("cli.commands.web_requests:requests", "List the latest slow and failed requests"),
+    "hostnames": CommandEntry(
+        "cli.commands.web_hostnames:hostnames", "List the hostnames from a service's hostnames_from"
+    ),
     "trust": CommandEntry("cli.commands.trust:trust", "Make local browsers trust the certificates for *.localhost"),
     "renew": CommandEntry("cli.commands.web:renew", "Renew a hostname's certificate now"),
     "update": CommandEntry("cli.commands.web:update", "Configure the certificate authority and trusted proxies"),

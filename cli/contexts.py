@@ -15,7 +15,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 from collections.abc import Mapping
 from typing import Any
 
@@ -160,6 +159,8 @@ def save_tls_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
 
 
 def remove_context(name: str) -> None:
+    import shutil
+
     load_own_context(name)
     os.unlink(_context_path(name))
     if os.path.isdir(_tls_dir(name)):

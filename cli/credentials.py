@@ -25,6 +25,13 @@ DOCKER_HUB_SERVER = "https://index.docker.io/v1/"
 _TOKEN_USERNAME = "<token>"
 RegistryAuth = dict[str, str]
 T = TypeVar("T")
+_entries_in_memory: dict[str, dict[str, str]] = {}  # they replace the config file
+
+
+def keep_credentials_in_memory(auths: Mapping[str, RegistryAuth]) -> None:
+    """Give this process credentials that are in no file, which an untrusted project could name as its secret or config."""
+    for server, auth in auths.items():
+        _entries_in_memory[_storage_key(server)] = _encode_entry({"username": "", "password": "", **auth})
 
 
 class CredentialStore:
@@ -36,6 +43,8 @@ class CredentialStore:
         self._auth_config_text = environment.get("DOCKER_AUTH_CONFIG", "").strip()
 
     def _read_config(self) -> dict[str, Any]:
+        if _entries_in_memory:
+            return {"auths": {**_entries_in_memory}}
         try:
             config: dict[str, Any] = json.loads(read_text(self._path) or "{}")
         except FileNotFoundError:
@@ -107,11 +116,7 @@ class CredentialStore:
             name = _TOKEN_USERNAME if auth.get("identitytoken") else auth["username"]
             _run_helper(helper, "store", json.dumps({"ServerURL": server, "Username": name, "Secret": secret}))
             return f"the credential helper {helper}"
-        encoded = base64.b64encode(f"{auth['username']}:{auth['password']}".encode()).decode()
-        entry = {"auth": encoded}
-        if token := auth.get("identitytoken"):
-            entry = {"auth": base64.b64encode(f"{auth['username']}:".encode()).decode(), "identitytoken": token}
-        self._config["auths"] = {**(self._config.get("auths") or {}), server: entry}
+        self._config["auths"] = {**(self._config.get("auths") or {}), server: _encode_entry(auth)}
         self._write_config()
         return self._path
 
@@ -169,6 +174,13 @@ def stack_auth_headers(images: Iterable[str]) -> dict[str, str]:
             CredentialStore().get_many({registry_key_for_image(image) for image in images})
         )
     }
+
+
+def _encode_entry(auth: RegistryAuth) -> dict[str, str]:
+    """Return the credentials as an entry of the config file's `auths`."""
+    if token := auth.get("identitytoken"):
+        return {"auth": base64.b64encode(f"{auth['username']}:".encode()).decode(), "identitytoken": token}
+    return {"auth": base64.b64encode(f"{auth['username']}:{auth['password']}".encode()).decode()}
 
 
 def _server_host(server: str) -> str:

@@ -12,13 +12,11 @@ from collections.abc import Callable, Mapping
 from cli import contexts
 from cli.api.address import Endpoint, TlsConfig
 from cli.api.errors import CliError
-from cli.api.ssh import parse_ssh_destination
-from cli.context_pin import load_pinned_context
-from cli.manager_selection import select_manager
 from common.text.addresses import split_address
 
 DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
 TLS_PORT, PLAIN_PORT = 2376, 2375
+HTTPS_PORT = 443
 
 
 class ConnectionOptions:
@@ -57,7 +55,8 @@ def resolve_daemon_endpoint(options: ConnectionOptions, env: Mapping[str, str] =
     env = connection_variables(options, env)
     name, token = selected_context_name(options, env), _read_token(env)
     if name == contexts.DEFAULT_CONTEXT:
-        endpoint = parse_daemon_address(_selected_host(options, env) or DEFAULT_HOST, _tls_config(options, env, token))
+        host = _selected_host(options, env) or DEFAULT_HOST
+        endpoint = parse_daemon_address(host, _tls_config(options, env, token, host))
         endpoint.hint = _describe_environment(options, env, endpoint)
     else:
         endpoint = _context_endpoint(name, env)
@@ -77,7 +76,10 @@ def _describe_environment(options: ConnectionOptions, env: Mapping[str, str], en
 def _check_token_is_used(endpoint: Endpoint, token: str) -> Endpoint:
     if token and not endpoint.auth_headers:
         reason = "the context has a client certificate" if endpoint.tls else f"{endpoint.url} is not a TLS address"
-        raise CliError(f"cannot use SHOAL_TOKEN because {reason}: unset it, or set SHOAL_HOST=tcp://MANAGER:{TLS_PORT}")
+        raise CliError(
+            f"cannot use SHOAL_TOKEN because {reason}: unset it, or set SHOAL_HOST=https://DOMAIN or "
+            f"SHOAL_HOST=tcp://MANAGER:{TLS_PORT}"
+        )
     return endpoint
 
 
@@ -107,7 +109,7 @@ def context_name(requested: str, host: str = "", env: Mapping[str, str] = os.env
 
 
 def parse_daemon_address(host: str, tls: TlsConfig | None = None) -> Endpoint:
-    """Parse "unix:///path", "tcp://host[:port]", "ssh://[user@]host[:port][/path]", or a bare "host:port" or "/path"."""
+    """Parse a unix://, tcp://, https:// or ssh:// address, or a bare "host:port" or "/path"."""
     scheme, separator, rest = host.partition("://")
     if not separator:
         scheme, rest = ("unix", host) if host.startswith("/") else ("tcp", host)
@@ -115,15 +117,25 @@ def parse_daemon_address(host: str, tls: TlsConfig | None = None) -> Endpoint:
         return Endpoint(f"unix://{rest}", path=rest or "/run/shoal/shoal.sock")
     if scheme == "ssh":
         return _ssh_endpoint(rest)
-    if scheme not in ("tcp", "http", "https"):
-        raise CliError(f"invalid address {host!r}: must start with unix://, tcp:// or ssh://")
-    if scheme == "https" and tls is None:
-        tls = TlsConfig()
+    if scheme == "https":
+        return _domain_endpoint(rest, tls or TlsConfig())
+    if scheme not in ("tcp", "http"):
+        raise CliError(f"invalid address {host!r}: must start with unix://, tcp://, https:// or ssh://")
     name, port = _split_host_port(rest.rstrip("/"), TLS_PORT if tls else PLAIN_PORT)
     return Endpoint(f"tcp://{rest.rstrip('/')}", host=name, port=port, tls=tls)
 
 
+def _domain_endpoint(address: str, tls: TlsConfig) -> Endpoint:
+    authority, _, path = address.partition("/")
+    if path or not authority:
+        raise CliError(f"invalid address 'https://{address}': use https://DOMAIN, without a path")
+    name, port = _split_host_port(authority, HTTPS_PORT)
+    return Endpoint(f"https://{authority}", host=name, port=port, tls=tls)
+
+
 def _ssh_endpoint(address: str) -> Endpoint:
+    from cli.api.ssh import parse_ssh_destination
+
     login, _, path = address.partition("/")
     destination = parse_ssh_destination(login)
     url, flags = (f"{destination.url}/{path}", ["--host", f"unix:///{path}"]) if path else (destination.url, [])
@@ -141,12 +153,16 @@ def _split_host_port(address: str, default: int) -> tuple[str, int]:
     return name or "127.0.0.1", int(port)
 
 
-def _tls_config(options: ConnectionOptions, env: Mapping[str, str], token: str) -> TlsConfig | None:
+def _tls_config(options: ConnectionOptions, env: Mapping[str, str], token: str, host: str) -> TlsConfig | None:
     """Return the TLS settings from flags and variables. A token implies --tlsverify, and replaces the client certificate."""
     verify = options.tlsverify or bool(token or env.get("SHOAL_TLS_VERIFY") or env.get("DOCKER_TLS_VERIFY"))
     if not (verify or options.tls):
         return None
-    directory = env.get("SHOAL_CERT_PATH") or env.get("DOCKER_CERT_PATH") or contexts.config_dir()
+    directory = env.get("SHOAL_CERT_PATH")
+    if token and host.startswith("https://") and not directory:  # Docker's ca.pem is an engine's, not the domain's
+        return TlsConfig(options.cacert, token=token)
+
+    directory = directory or env.get("DOCKER_CERT_PATH") or contexts.config_dir()
     files = (os.path.join(directory, name) for name in ("ca.pem", "cert.pem", "key.pem"))
     overrides = (options.cacert, options.cert, options.key)
     ca, cert, key = (override or _path_if_exists(path) for override, path in zip(overrides, files, strict=True))
@@ -164,11 +180,18 @@ def context_address_parser(name: str, env: Mapping[str, str] = os.environ) -> Ca
     files = docker.get("TLS") or {}
     tls = TlsConfig(files.get("ca", ""), files.get("cert", ""), files.get("key", ""), not docker.get("SkipTLSVerify"))
     tls.token = "" if tls.cert else token
-    uses_tls = files or docker.get("SkipTLSVerify")
-    return lambda address: _check_token_is_used(parse_daemon_address(address, tls if uses_tls else None), token)
+
+    def parse(address: str) -> Endpoint:
+        uses_tls = files or docker.get("SkipTLSVerify") or address.startswith("https://")
+        return _check_token_is_used(parse_daemon_address(address, tls if uses_tls else None), token)
+
+    return parse
 
 
 def _context_endpoint(name: str, env: Mapping[str, str]) -> Endpoint:
+    from cli.context_pin import load_pinned_context
+    from cli.manager_selection import select_manager
+
     parse = context_address_parser(name, env)
     if context := load_pinned_context(name):
         return select_manager(context, parse)

@@ -8,11 +8,10 @@ from types import TracebackType
 
 import click
 
-from cli import catalog, suggest
+from cli import catalog
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_DAEMON, EXIT_INTERRUPTED, CliError
 from cli.command_line import record_command_arguments
-from cli.commands.completion import run_shell_completion
 from cli.endpoint import ConnectionOptions
 from cli.escape import escape_controls_keep_newlines
 from cli.flags.command import RootCommandGroup
@@ -42,7 +41,10 @@ def _print_version(ctx: click.Context, _: click.Parameter, is_requested: bool) -
 @click.option("-c", "--context", default="", help="Context to use (see `shoal context ls`)")
 @click.option("-D", "--debug", is_flag=True, help="Show the traceback of an internal error")
 @click.option(
-    "-H", "--host", default="", help="Daemon to connect to: unix:///path, tcp://address:port or ssh://user@host"
+    "-H",
+    "--host",
+    default="",
+    help="Daemon to connect to: unix:///path, https://domain, tcp://address:port or ssh://user@host",
 )
 @click.option("--tls", is_flag=True, help="Use TLS; implied by --tlsverify")
 @click.option("--tlscacert", default="", metavar="FILE", help="Trust certificates signed by this CA only")
@@ -80,6 +82,8 @@ def shoal(
 def main() -> int:
     """Run this process's command line and return the exit code."""
     if "_SHOAL_COMPLETE" in os.environ:
+        from cli.commands.completion import run_shell_completion
+
         return run_shell_completion(shoal)
     if sys.platform == "win32":
         from cli.terminal.windows_console import enable_terminal_output
@@ -124,9 +128,9 @@ def _dispatch(args: list[str], client: DaemonClient | None) -> int:
 
 def _report_usage_error(error: click.UsageError, args: list[str]) -> int:
     """Print the error and return Docker's exit code for it, which is 125 for a bad option."""
-    message = error.format_message()
-    if isinstance(error, click.NoSuchOption) and error.ctx:
-        message = suggest.unknown_option_message(error.ctx, error.option_name, args)
+    from cli.suggest import describe_usage_error
+
+    message = describe_usage_error(error, args)
     path = error.ctx.command_path if error.ctx else "shoal"
 
     has_bad_value = isinstance(error, click.BadParameter) and isinstance(error.param, click.Option)

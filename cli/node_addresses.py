@@ -27,7 +27,8 @@ def derive_node_addresses(nodes: Sequence[NodeJson], endpoint: Endpoint, node_id
         socket_path = endpoint.url.removeprefix(endpoint.ssh.url)
         logins = derive_logins(nodes, endpoint.ssh, node_id)
         return {node["ID"]: "" for node in nodes} | {id: login.url + socket_path for id, login in logins.items()}
-    if endpoint.tls and endpoint.tls.verify:  # otherwise a token could reach an unrelated host
+    # Without verification, a token could reach an unrelated host. The domain already leads to every manager.
+    if endpoint.tls and endpoint.tls.verify and not endpoint.is_domain:
         return {node["ID"]: derive_api_url(node, endpoint.port) for node in nodes}
     return {node["ID"]: "" for node in nodes}
 

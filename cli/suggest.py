@@ -1,4 +1,4 @@
-"""Suggests corrections for unknown commands, unknown options and extra arguments."""
+"""Suggests corrections for unknown commands and unknown options."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from collections.abc import Collection, Mapping, Sequence
 import click
 
 from cli.catalog import ROOT, CommandEntry, load_command
+from cli.compose.unsupported import describe_unsupported
+from cli.flags.command import UnknownCommandError
 from common.notation.renamed import REGISTRY_COMMANDS, flag_renames
 from common.text.suggest import closest_match
 
@@ -32,9 +34,18 @@ _OPTION_SYNONYMS = {
 _MAX_SUGGESTIONS = 3
 
 
+def describe_usage_error(error: click.UsageError, args: Sequence[str]) -> str:
+    """Return the error's message, with a suggestion if there is one. `args` is the whole command line."""
+    if isinstance(error, UnknownCommandError) and error.ctx:
+        return unknown_command_message(error.ctx.command_path, error.table, error.words)
+    if isinstance(error, click.NoSuchOption) and error.ctx:
+        return unknown_option_message(error.ctx, error.option_name, args)
+    return error.format_message()
+
+
 def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: Sequence[str]) -> str:
     """Return the error message for args[0], which is not a command in `table`."""
-    if message := _describe_unsupported(path, args[0]):
+    if message := describe_unsupported(path, args[0]):
         return message
     name = _COMMAND_ALIASES.get(args[0], args[0])
     if table is ROOT["registry"].target and name in REGISTRY_COMMANDS.current_by_old:
@@ -50,12 +61,6 @@ def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: 
         return f"unknown command: {path} {args[0]}. Did you mean {' or '.join(f'`{match}`' for match in matches)}?"
     closest = closest_match(name, table)
     return f"unknown command: {path} {name}" + (f". Did you mean {closest!r}?" if closest else "")
-
-
-def _describe_unsupported(path: str, name: str) -> str:
-    from cli.compose.unsupported import describe_unsupported  # every command imports this module
-
-    return describe_unsupported(path, name)
 
 
 def _matching_commands(name: str) -> list[str]:
@@ -79,7 +84,7 @@ def closest_option(name: str, options: Collection[str]) -> str:
 
 
 def unknown_option_message(ctx: click.Context, name: str, args: Sequence[str]) -> str:
-    if message := _describe_unsupported(ctx.command_path, name):
+    if message := describe_unsupported(ctx.command_path, name):
         return message
     if isinstance(ctx.command, click.Group) and (owner := command_for_misplaced_option(name, args)):
         return f"{name} is an option of `shoal {owner}`: put it after the command name"
@@ -89,14 +94,6 @@ def unknown_option_message(ctx: click.Context, name: str, args: Sequence[str]) -
         return renames.describe_rename(name)
     closest = closest_option(name, options)
     return f"{ctx.command_path} has no option {name}" + (f". Did you mean {closest}?" if closest else "")
-
-
-def extra_arguments_message(ctx: click.Context, usage: str, args: Sequence[str]) -> str:
-    path = ctx.command_path
-    if any(isinstance(parameter, click.Argument) for parameter in ctx.command.params):
-        return f"too many arguments: {' '.join(args)}. Usage: {path} {usage}"
-    filtered = any("--filter" in parameter.opts for parameter in ctx.command.params)
-    return f"`{path}` accepts no arguments: " + (f"use --filter name={args[0]}" if filtered else f"remove {args[0]!r}")
 
 
 def command_for_misplaced_option(name: str, args: Sequence[str]) -> str:

@@ -87,6 +87,14 @@ class Unavailable(ShoalError):
     code, status = "unavailable", 503
 
 
+class RetryLater(Unavailable):
+    """Another server has rejected a request, and expects none for `seconds`."""
+
+    def __init__(self, message: str, seconds: float) -> None:
+        super().__init__(message)
+        self.seconds = seconds
+
+
 class NoSpace(ShoalError):
     code, status = "no_space", 507
 

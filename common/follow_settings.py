@@ -13,6 +13,12 @@ def merge_follow_settings(previous: Mapping[str, Any], changes: Mapping[str, Any
     kept = dict(previous)
     if kept and _server_of(kept.get("URL", "")) != _server_of(changes["URL"]):
         kept.pop("Secret", None)  # a token must not reach another server
+    if kept and normalize_git_url(kept.get("URL", "")) != normalize_git_url(changes["URL"]):
+        kept.pop("Role", None)  # other people can push there
+    if changes.get("User"):
+        kept.pop("Role", None)
+    if changes.get("Role") == "admin":
+        kept.pop("User", None)
     return {**kept, **changes}
 
 

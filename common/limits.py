@@ -13,7 +13,6 @@ from common.errors import InvalidArgument
 
 MAX_JSON_BODY = 16 << 20  # bytes
 MAX_JSON_DEPTH = 100  # far above any real request, and far below the recursion limit
-MAX_USER_FILE_SIZE = 4 << 20  # bytes; for settings, compose and credentials files
 MAX_ENV_UPLOAD_SIZE = 1 << 20  # bytes; for an env file that a manager parses
 MAX_ENV_UPLOAD_ENTRIES = 1000  # in such a file, counting repeated names
 MAX_ENV_UPLOAD_REFERENCES = 2000  # likewise; each cycle among them takes another pass over the entries

@@ -2,34 +2,31 @@
 
 from __future__ import annotations
 
-import ctypes
 import re
-from pathlib import Path
 from typing import Any
 
-_USERINFO = re.compile(
-    r"""(?<=://)
+# The patterns are compiled on first use, because most commands need none.
+_USERINFO = r"""(?x)(?<=://)
     (?!(?<=ssh://)[\w.-]+@[^@\s]*(?:\s|$))  # an SSH login name is not a secret
     (?:
     [^/\s]*
     | [^/\s:@[]+:(?!\d+\b)[^@\n]*  # a password with a slash or space is invalid but still secret; the lookahead excludes ports
-    )@""",
-    re.VERBOSE,
-)
-_UP_TO_LAST_AT = re.compile("^.*@", re.MULTILINE)  # avoids rescanning the text after the last @ for each URL
-_URL_QUERY = re.compile(r"\?\S+")
-_ARGV_USERINFO = re.compile(rb"(?<=://)[^/\0]*@")
-_ARGV_STAT_FIELDS = slice(45, 47)  # arg_start and arg_end in proc(5), counted from the state field
+    )@"""
+_UP_TO_LAST_AT = "(?m)^.*@"  # avoids rescanning the text after the last @ for each URL
+_URL_QUERY = r"\?\S+"
+_JOINERS = "\u200c\u200d"  # zero-width, but part of emoji and of Persian and Indic words
 MASK = "***"
 
 
 def mask_credentials(text: str) -> str:
-    return _UP_TO_LAST_AT.sub(lambda line: _USERINFO.sub(f"{MASK}@", line[0]), text) if "://" in text else text
+    if "://" not in text:
+        return text
+    return re.sub(_UP_TO_LAST_AT, lambda line: re.sub(_USERINFO, f"{MASK}@", line[0]), text)
 
 
 def mask_url_query(text: str) -> str:
     """Mask the credentials and the queries of the URLs in `text`. A query can hold a token."""
-    return _URL_QUERY.sub(f"?{MASK}", mask_credentials(text))
+    return re.sub(_URL_QUERY, f"?{MASK}", mask_credentials(text))
 
 
 def mask_nested_credentials(value: Any) -> Any:
@@ -45,13 +42,4 @@ def mask_nested_credentials(value: Any) -> Any:
 
 def sanitize_line(text: str) -> str:
     """Reduce untrusted text to a single line without terminal control characters."""
-    return " ".join("".join(char if char.isprintable() else " " for char in text).split())
-
-
-def mask_process_command_line() -> None:
-    """Mask credentials in this process's command line, which every user of the machine can read."""
-    fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
-    start, end = (int(field) for field in fields[_ARGV_STAT_FIELDS])
-    argv = ctypes.string_at(start, end - start)
-    masked = _ARGV_USERINFO.sub(lambda match: b"*" * (len(match[0]) - 1) + b"@", argv)
-    ctypes.memmove(start, masked, len(argv))
+    return " ".join("".join(char if char.isprintable() or char in _JOINERS else " " for char in text).split())

@@ -42,6 +42,7 @@ class Reason(StrEnum):
     DEPENDENCY_RESTARTING = "dependency_restarting"  # after a crash, but not in a crash loop
     AWAITS_PROMOTION = "awaits_promotion"  # the update's canary is up
     PULL_DENIED = "pull_denied"  # the registry wants other credentials, or hides that it lacks the image
+    PREDECESSOR_FILLS_DISK = "predecessor_fills_disk"  # the task cannot be prepared while that one runs
 
 
 VOLUME_WAITS = (Reason.VOLUME_MOVING, Reason.VOLUME_FAILOVER)
@@ -54,9 +55,11 @@ class ErrorCode(StrEnum):
     """Identifies the API errors that clients must distinguish from others with the same HTTP status."""
 
     UNKNOWN_ENDPOINT = "unknown_endpoint"
+    FORBIDDEN = "forbidden"  # that of every Forbidden error, for responses that have no status
     NOT_A_MANAGER = "not_a_manager"
     VERSION_CONFLICT = "version_conflict"
     STALE_REVISION = "stale_revision"  # rejects a deploy, which the client then checks again
+    STALE_PLAN = "stale_plan"  # rejects a confirmation, whose new plan the user then reviews
     PREVIEW_REMOVING = "preview_removing"  # its name is available again soon
     TOO_MANY_FAILED_SIGN_INS = "too_many_failed_sign_ins"  # replaces status 401 at the dashboard's domain
     CHECKOUT_REQUIRED = "checkout_required"  # only a deploy from the project's files can apply the variables

@@ -129,6 +129,7 @@ _ROUTE_DESCRIPTIONS = {
     "error_pages": "Custom error pages: the name of a config for each HTTP status, such as {503: sorry}.",
     "maintenance": "Respond to every request with status 503.",
     "proxy_protocol": "Send the client's address to the tasks with this version of the PROXY protocol.",
+    "hostnames_from": "A URL of this service that lists more hostnames to serve, such as your customers' domains.",
     "haproxy_config": "HAProxy configuration lines for the service's backend. Requires the admin role.",
 }
 _ROUTE_VALUE_TYPES = {

@@ -34,6 +34,7 @@ from manager.api.access.tickets import AuthTicketsApi
 from manager.api.routes import peer_routes, routes
 from manager.api.server import add_daemon_token, create_local_app, create_peer_app, serve, serve_peers
 from manager.api.stacks.followed_name import FollowedNameApi
+from manager.api.stacks.service_upgrade import ServiceUpgradeApi
 from manager.api.web.domain_listener import DomainListenerApi
 from manager.commit_builds import CommitBuilds
 from manager.context import Context
@@ -211,6 +212,7 @@ async def _serve(
             migration,
             backup,
             FollowedNameApi(context, daemon),
+            ServiceUpgradeApi(context, daemon.look_up_tag, builds.deploy_commit),
             metrics,
             tickets,
             AlertReceiversApi(context),

@@ -30,6 +30,7 @@ from common.protocol.gitops_api import (
     PollRepositoryRequest,
     PollRepositoryResponse,
 )
+from common.protocol.tag_lookup_api import TAG_LOOKUP_PATH, TagLookup, TagLookupResult
 from common.reasons import ERROR_FIELD_HEADER
 
 POLL_TIMEOUT = 120.0  # seconds
@@ -78,6 +79,10 @@ class LocalDaemonClient:
             "/auth", msgspec.json.encode(parse_base64_json_header(header, dict[str, str])), LOGIN_TIMEOUT
         )
         return str(msgspec.json.decode(response, type=dict[str, str]).get("IdentityToken", ""))
+
+    async def look_up_tag(self, lookup: TagLookup) -> TagLookupResult:
+        response = await self._post(TAG_LOOKUP_PATH, msgspec.json.encode(lookup), POLL_TIMEOUT)
+        return msgspec.json.decode(response, type=TagLookupResult)
 
     async def save_cluster_backup(self, request: SaveBackupRequest) -> SaveBackupResponse:
         """Wait for as long as the backup takes. The daemon cancels one that makes no progress."""
@@ -139,6 +144,8 @@ class LocalDaemonClient:
                         response.status, message, field=response.headers.get(ERROR_FIELD_HEADER, "")
                     )
                 yield response
+        except TimeoutError:
+            raise Unavailable("timed out waiting for the manager's local daemon to complete the request") from None
         except (aiohttp.ClientError, OSError) as error:
             reason = str(error) or type(error).__name__
             raise Unavailable(f"cannot connect to the manager's local daemon at {self._socket}: {reason}") from None

@@ -25,7 +25,6 @@ from common.model import (
     Task,
     TaskState,
     VolumePlacement,
-    WebCertificate,
 )
 from common.model.kinds import kind_noun
 from manager.controllers.autoscale.metrics import autoscaled_services
@@ -43,7 +42,7 @@ from manager.state.tasks.slots import has_job_mode
 from manager.state.tasks.task_counts import TaskCounts, count_service_tasks
 from manager.state.volumes.replica_lag import count_healthy_replicas
 from manager.state.volumes.volume_lineage import has_current_replica
-from manager.state.web.web_certificates import names_in_use
+from manager.state.web.web_certificates import list_declared_certificates, names_in_use
 from manager.store.base import Change, Store, StoredObject, StoreView
 from manager.store.raft.membership import ConsensusGroup
 
@@ -148,7 +147,7 @@ class MetricsEndpoint:
         )
         down = {node_name(node): 1.0 for node in view.all(Node) if node.status.state == "down"}
         page.add_gauges("node_down", "1 for each node that is down; absent for other nodes", "node", down)
-        certificates = select_for_metrics(view, view.all(WebCertificate))
+        certificates = select_for_metrics(view, list_declared_certificates(view))
         in_use = (obj for obj in certificates if obj.chain and names_in_use(view, obj))
         expiries = {obj.spec.names[0]: obj.not_after.timestamp() for obj in in_use}
         page.add_gauges(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
@@ -18,6 +18,7 @@ from common.net.error_messages import describe_request_error
 from common.net.local_addresses import is_link_local_or_unspecified
 from common.protocol.checkup import ERROR, UNKNOWN, WARNING
 from common.web.service_routes import explicit_web_routes
+from manager.state.web.dashboard_domain import list_dashboard_hostnames
 from manager.store.base import StoreView
 from manager.web_probe import PROBE_TIMEOUT, HostnameReachability, ProbeResult, ProxyProber
 
@@ -31,6 +32,8 @@ _CLOUDFLARE_CANNOT_CONNECT = ("521", "522", "523", "525")  # HTTP statuses
 _CLOUDFLARE_GETS_NO_RESPONSE = ("520", "524")  # after it has connected
 _CLOUDFLARE_REJECTS_CERTIFICATE = "526"
 _CLOUDFLARE_CANNOT_FIND_ORIGIN = "530"  # a DNS record or a Tunnel is broken
+_GATEWAY_ERROR_STATUSES = ("502", "503")
+_MISDIRECTED_STATUS = "421"
 _HTTPS_PROBE_TIMEOUT = PROBE_TIMEOUT / 2  # seconds; both probes of an address must fit in one recheck
 _MAX_LISTED_NODES = 3  # node addresses listed in a message
 
@@ -41,6 +44,9 @@ class HostnameProblem(NamedTuple):
     text: str
     hint: str
     level: str = WARNING
+
+
+AddressCheck = Callable[[str, str, ProxyProber], Awaitable[HostnameProblem | None]]  # takes an address and a host
 
 
 def resolve_host(host: str) -> list[str]:
@@ -80,18 +86,20 @@ class HostnameChecker:
 
     async def probe_reachability(self, view: StoreView, host: str) -> HostnameReachability:
         """Probe whether all of the hostname's addresses route HTTP requests to the cluster. The result is not cached."""
+        prober = ProxyProber.from_view(view)
         try:
             addresses = await self._resolve_in_thread(host)
-        except (OSError, UnicodeError):
-            return HostnameReachability(reaches_cluster=False)
-        if any(map(is_link_local_or_unspecified, addresses)):
-            return HostnameReachability(reaches_cluster=False)
+        except (OSError, UnicodeError) as error:
+            return HostnameReachability(reaches_cluster=False, problem=_lookup_problem(error, prober).text)
+        for address in filter(is_link_local_or_unspecified, addresses):
+            problem = f"resolves to {address}, which other hosts cannot reach"
+            return HostnameReachability(reaches_cluster=False, problem=problem)
 
-        prober = ProxyProber.from_view(view)
         results = await asyncio.gather(*(prober.probe(address, host) for address in addresses))
         failures = {address: result for address, result in zip(addresses, results, strict=True) if result.error}
-        if any(result.response for result in failures.values()):  # another server responds
-            return HostnameReachability(reaches_cluster=False)
+        for address, result in failures.items():
+            if result.response:  # another server responds
+                return HostnameReachability(reaches_cluster=False, problem=_probe_problem(address, result, prober).text)
         is_loopback = all(ip_address(address).is_loopback for address in addresses)
         return HostnameReachability(not failures, frozenset(failures), is_loopback)
 
@@ -111,11 +119,11 @@ class HostnameChecker:
             dict.fromkeys(hosts),
         )
 
-        https_only = {host for host in pending if _redirects_to_https(view, host)}
+        checks = {host: _select_address_check(view, host) for host in pending}
 
         async def check_one(host: str) -> None:
             async with semaphore:
-                problem = await self._check_host(host.replace("*", "shoal"), prober, is_https_only=host in https_only)
+                problem = await self._check_host(host.replace("*", "shoal"), prober, checks[host])
             del pending[host]
             self.problems.pop(host, None)
             if problem:
@@ -131,7 +139,7 @@ class HostnameChecker:
         problems = {host: self.problems[host] for host in (route.host, *route.redirect_from) if host in self.problems}
         return {f"{host}: {problem.text}": problem for host, problem in problems.items() if problem.level != UNKNOWN}
 
-    async def _check_host(self, host: str, prober: ProxyProber, *, is_https_only: bool) -> HostnameProblem | None:
+    async def _check_host(self, host: str, prober: ProxyProber, check_address: AddressCheck) -> HostnameProblem | None:
         try:
             addresses = await self._resolve_in_thread(host)
         except (OSError, UnicodeError) as error:
@@ -141,9 +149,15 @@ class HostnameChecker:
                 return HostnameProblem(
                     f"resolves to {address}, which other hosts cannot reach", _suggest_fix(address, prober)
                 )
-            if problem := await _check_address(address, host, prober, is_https_only=is_https_only):
+            if problem := await check_address(address, host, prober):
                 return problem
         return None
+
+
+def _select_address_check(view: StoreView, host: str) -> AddressCheck:
+    if host in list_dashboard_hostnames(view):
+        return _check_dashboard_address
+    return partial(_check_route_address, is_https_only=_redirects_to_https(view, host))
 
 
 def _redirects_to_https(view: StoreView, host: str) -> bool:
@@ -151,22 +165,73 @@ def _redirects_to_https(view: StoreView, host: str) -> bool:
     return any(route.host == host and route.tls == TLS_HTTPS and not route.redirect for route in routes)
 
 
-async def _check_address(
+async def _check_route_address(
     address: str, host: str, prober: ProxyProber, *, is_https_only: bool
 ) -> HostnameProblem | None:
     result = await prober.probe(address, host)
-    if result.error and not result.is_from_cloudflare:
-        return HostnameProblem(f"resolves to {address}, but {result.error}", _suggest_fix(address, prober))
+    if result.error:
+        return _probe_problem(address, result, prober)
+    if not is_https_only:
+        return None
 
-    # A front proxy can forward HTTP correctly, and still mishandle the HTTPS requests to which visitors are redirected.
-    if is_https_only and not result.error and result.port == HTTP_PORT and address not in prober.nodes:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_HTTPS_PROBE_TIMEOUT):
-                result = await prober.probe(address, host, HTTPS_PORT)
-
-    if is_https_only and result.is_downgraded:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_HTTPS_PROBE_TIMEOUT):
+            result = await _follow_to_https(address, host, prober, result)
+    if result.is_downgraded:
         return _redirect_loop_problem(result)
     if result.error and result.is_from_cloudflare:
+        return _cloudflare_problem(result, prober)
+    return None
+
+
+async def _check_dashboard_address(address: str, host: str, prober: ProxyProber) -> HostnameProblem | None:
+    """Check the domain's own HTTPS response. Silence or a denial is no problem, because a front proxy may have an allow list."""
+    first = await prober.probe(address, host)
+    # This gets the probe's full time, because a load balancer may retry a failed handshake for three seconds.
+    result = await _follow_to_https(address, host, prober, first)
+    if result.is_from_dashboard:
+        return None
+    if result.port == HTTPS_PORT and (problem := _front_proxy_problem(result, prober)):
+        return problem
+    return _probe_problem(address, first, prober) if first.error else None
+
+
+async def _follow_to_https(address: str, host: str, prober: ProxyProber, result: ProbeResult) -> ProbeResult:
+    """Repeat a successful probe over HTTPS, which a front proxy can mishandle although it forwards HTTP correctly."""
+    if not result.error and result.port == HTTP_PORT and address not in prober.nodes:
+        return await prober.probe(address, host, HTTPS_PORT)
+    return result
+
+
+def _probe_problem(address: str, result: ProbeResult, prober: ProxyProber) -> HostnameProblem:
+    if result.is_from_cloudflare:
+        return _cloudflare_problem(result, prober)
+    return HostnameProblem(f"resolves to {address}, but {result.error}", _suggest_fix(address, prober))
+
+
+def _front_proxy_problem(result: ProbeResult, prober: ProxyProber) -> HostnameProblem | None:
+    """Return how a front proxy breaks the dashboard, given an HTTPS response that is not the dashboard's own."""
+    if result.is_from_cloudflare:
+        front = "Cloudflare"
+        hint = (
+            "set Cloudflare's SSL/TLS encryption mode to Full (strict); "
+            f"with a Tunnel, forward to port {HTTPS_PORT} and set originServerName to this hostname"
+        )
+    else:
+        front = "a load balancer in front of the cluster"
+        hint = (
+            f"make it forward TCP, or forward to port {HTTPS_PORT} with this hostname as the TLS server name and Host"
+        )
+
+    if not result.error:  # the routes' frontend has responded
+        text = f"every request fails, because {front} ends TLS and forwards it without the dashboard's server name"
+        return HostnameProblem(text, hint, ERROR)
+    if result.status == _MISDIRECTED_STATUS:
+        return HostnameProblem(f"every request fails, because {front} changes its Host header", hint, ERROR)
+    if result.status in _GATEWAY_ERROR_STATUSES:
+        text = f"{front} returns status {result.status} over HTTPS, probably because it sends no TLS server name"
+        return HostnameProblem(text, hint)
+    if result.is_from_cloudflare and result.status.startswith("5"):
         return _cloudflare_problem(result, prober)
     return None
 
@@ -180,7 +245,10 @@ def _redirect_loop_problem(result: ProbeResult) -> HostnameProblem:
         )
     else:
         front = "a proxy in front of the cluster"
-        hint = f"make it forward to port {HTTPS_PORT}, or send X-Forwarded-Proto and list it in `shoal web update --trusted`"
+        hint = (
+            "make it send X-Forwarded-Proto and list it in `shoal web update --trusted`, "
+            f"or make it forward to port {HTTPS_PORT} with the hostname as the TLS server name"
+        )
     return HostnameProblem(
         f"visitors get a redirect loop, because {front} forwards HTTPS requests over HTTP", hint, ERROR
     )

@@ -19,7 +19,7 @@ from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.text.addresses import bracket_ipv6
 from common.version import VERSION
-from common.web.service_routes import CLUSTER_PROBE_PATH, PROBE_SCHEME_HEADER
+from common.web.service_routes import CLUSTER_PROBE_PATH, DASHBOARD_PROBE_SCHEME, PROBE_SCHEME_HEADER
 from manager.dispatcher.proxy_config import cluster_probe_token
 from manager.state.lookup import node_name
 from manager.store.base import StoreView
@@ -47,6 +47,10 @@ class ProbeResult(NamedTuple):
         return self._has_header("server", "cloudflare")
 
     @property
+    def is_from_dashboard(self) -> bool:
+        return self._has_header(PROBE_SCHEME_HEADER, DASHBOARD_PROBE_SCHEME)
+
+    @property
     def is_downgraded(self) -> bool:
         """Return whether an HTTPS request reached the cluster as plain HTTP."""
         return self.port == HTTPS_PORT and self._has_header(PROBE_SCHEME_HEADER, "http")
@@ -56,11 +60,15 @@ class ProbeResult(NamedTuple):
 
 
 class HostnameReachability(NamedTuple):
-    """Holds whether a hostname reaches the cluster. A silent address does not respond, as the cluster's own does behind NAT."""
+    """Holds whether a hostname reaches the cluster. A silent address does not respond, as the cluster's own does behind NAT.
+
+    `problem` explains a failure that no silent address has caused.
+    """
 
     reaches_cluster: bool
     silent_addresses: frozenset[str] = frozenset()
     is_loopback: bool = False
+    problem: str = ""
 
 
 class ProxyProber(NamedTuple):

@@ -27,7 +27,8 @@ from common.errors import ShoalError, leaf_exceptions
 from common.fs.durable import write_file_atomically
 from common.identity import NodeIdentity, NodeIdentityFile
 from common.log import configure_logging
-from common.masking import mask_nested_credentials, mask_process_command_line
+from common.masking import mask_nested_credentials
+from common.process_arguments import mask_process_command_line
 from common.settings import DaemonSettings, decode_settings, encode_settings
 from shoal import data_format, memory
 from shoal.development import check_can_be_development_node
@@ -61,6 +62,7 @@ def main(argv: Sequence[str]) -> int:
         _raise_nofile_limit()
         memory.limit_malloc_arenas()
         with lock_directory("root", settings.root, ROOT_MODE), lock_directory("state", settings.state, STATE_MODE):
+            _close_forwarding_if_new(settings)
             data_format.check_data_format(settings.root)
             _open_volume_pool(settings)
             file = NodeIdentityFile(settings.root)
@@ -73,6 +75,15 @@ def main(argv: Sequence[str]) -> int:
         sys.stderr.write(f"shoald: {error}\n")
         return 1
     return 0
+
+
+def _close_forwarding_if_new(settings: DaemonSettings) -> None:
+    """Record that a new node does not route for its neighbors, unless the host already forwards."""
+    from worker.network.firewall.closed_forwarding import IP_VERSIONS, close_forwarding
+    from worker.network.kernel.links import list_forwarded_versions
+
+    if data_format.is_unused(settings.root):
+        close_forwarding(settings.root, IP_VERSIONS - list_forwarded_versions())
 
 
 def _open_volume_pool(settings: DaemonSettings) -> None:

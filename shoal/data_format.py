@@ -33,6 +33,11 @@ def read_stamp(root: Path) -> DataFormatStamp:
     return msgspec.json.decode((root / "format.json").read_bytes(), type=DataFormatStamp)
 
 
+def is_unused(root: Path) -> bool:
+    """Return whether no daemon has run in the directory. The setup stamps it too, if it creates a volume pool."""
+    return not any((root / name).exists() for name in ("swarm", "networks"))
+
+
 def check_data_format(root: Path) -> None:
     """Check the directory's format stamp and update it. Raises Conflict if the format is newer than this release supports."""
     path = root / "format.json"

@@ -53,6 +53,7 @@ _EXPENSIVE_MODULES = (
     "soak.chaos.run",
     "soak.joins.run",
     "soak.kills",
+    "dashboard.two_nodes",
     "harness.lab",
     "harness.cluster",
     "harness.daemon",

@@ -35,11 +35,15 @@ from worker.agent.session.backend_filter import UnreachableBackendFilter
 from worker.agent.session.client import ManagerSession
 from worker.agent.session.stall_heartbeats import StallHeartbeats
 from worker.agent.shutdown import HostShutdown
+from worker.agent.space.ended_tasks import EndedTaskCleaner
+from worker.agent.space.task_space import TaskSpaceProvider
+from worker.agent.status.load.meter import LoadMeter
 from worker.agent.status.node_health import NodeHealthMonitor
 from worker.agent.status.overdue_duties import OverdueDutyReporter
 from worker.agent.status.usage import UsageReporter
 from worker.agent.volumes.docker_volumes import DockerVolumeReporter
 from worker.agent.volumes.host_paths import HostPathReporter
+from worker.agent.volumes.slot_volume_retention import SlotVolumeRetention
 from worker.agent.volumes.task_volumes import TaskVolumes
 from worker.agent.volumes.volume_removal import VolumeRemover
 from worker.api import (
@@ -53,16 +57,19 @@ from worker.api import (
     volumes,
     web_ca,
 )
+from worker.api.access.access_reporter import AccessReporter
 from worker.api.access.audit import AuditLog, create_audit_queue
 from worker.api.access.auth import ApiAuthenticator
 from worker.api.access.deploy_access import DeployRoleAccessControl
 from worker.api.access.deploy_images import DeployRoleImageAccess
 from worker.api.access.preview_access import PreviewAccess
 from worker.api.access.private_values import PrivateValueReader
+from worker.api.audited_accesses import AccessAuditor
 from worker.api.backups import backup_targets, backups, cluster_recovery
 from worker.api.backups.backup_files import LocalBackupFiles, backup_file_routes
 from worker.api.builds import build, content
 from worker.api.cluster import address, cluster, remote_access, store_certificates, swarm
+from worker.api.cluster.volumes import ClusterVolumeEndpoints
 from worker.api.cluster_listener import ClusterApiListener
 from worker.api.containers import archive, execs, logs, port_forward, stats, streams
 from worker.api.containers.containers import routes as container_routes
@@ -71,6 +78,7 @@ from worker.api.containers.volume_guard import RemoteVolumeGuard
 from worker.api.diagnostics.reporter import REPORTED_CHECKS, FailedCheckReporter
 from worker.api.diagnostics.runner import NodeDoctor
 from worker.api.docker_listener import DockerSocketListener
+from worker.api.domain.failed_sign_ins import FailedSignInLimit
 from worker.api.domain.gate import DomainGate
 from worker.api.domain.listener import DomainListener
 from worker.api.domain.peer_route import visitor_tunnel_route
@@ -78,7 +86,7 @@ from worker.api.domain.relay import DomainRelay
 from worker.api.domain.webhooks import WebhookReceiver
 from worker.api.gitops import git_project
 from worker.api.gitops.sandbox_socket import SandboxSocket
-from worker.api.images import image_presence, images, registries, registry_admin
+from worker.api.images import image_presence, images, registries, registry_admin, tag_lookup
 from worker.api.images.registry_managers import RetryingManagerClient
 from worker.api.metrics.metrics import MetricsEndpoint
 from worker.api.networks import networks
@@ -95,11 +103,14 @@ from worker.api.tunnel.proxy import RemoteContainerProxy
 from worker.api.tunnel.remote_backup_files import BackupFilesRouter, PeerBackupFiles
 from worker.api.tunnel.remote_backups import BackupRouter, PeerBackupHandler, restore_in_place_route
 from worker.api.tunnel.server import run_tunnel_server
+from worker.api.volume_usage import NodeVolumeEndpoints
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.layout import BuildDirectoryLayout
 from worker.builder.snapshot_store import BuildSnapshotStore
 from worker.compose_import.host import ImportHost
 from worker.compose_import.importer import ComposeImporter
+from worker.disk.consumers import LargestConsumerReporter
+from worker.disk.deploy_reserve import DeployReserve
 from worker.disk.hangs import DiskHangDetector
 from worker.disk.image_collector import UnusedImageCollector
 from worker.disk.old_revisions import drop_restorable_images
@@ -116,6 +127,7 @@ from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.lifecycle.socket_mounts import refresh_socket_mounts
 from worker.engine.resource_usage import UsageSampler
 from worker.engine.synced_mounts import SyncedMounts
+from worker.engine.volume_users import VolumeUsers
 from worker.host.docker_socket import DockerSocketPath
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
@@ -141,6 +153,7 @@ from worker.peers.manager_moves import ManagerMoveAnnouncer, manager_move_route
 from worker.peers.server import PeerRoute, PeerServer
 from worker.proxy.accesslog import AccessLog
 from worker.proxy.proxy import WebProxy
+from worker.runtime.apparmor import refresh_default_profile
 from worker.runtime.conmon import ConmonRuntime
 from worker.storage.backups import status
 from worker.storage.backups.files import BackupFileReader
@@ -158,6 +171,7 @@ from worker.storage.recovery.saving import ClusterBackupWriter
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.volumes.local import LocalVolumeStore
+from worker.volumes.sizes import VolumeSizeMeter
 
 log = structlog.get_logger()
 
@@ -211,7 +225,10 @@ class WorkerDaemon:
         self._containers = ContainerManager(
             settings, events, runtime, images, self._volumes, networks, index, user_namespace, self._blocks_outbound
         )
-        self._volume_remover = VolumeRemover(self._volumes, self._node_id)
+        self._reserve = DeployReserve(settings.root, parse_disk_amount("min-free-disk", settings.min_free_disk))
+        self._volume_users = VolumeUsers(self._volumes, self._containers)
+        self._volume_sizes = VolumeSizeMeter(self._volumes)
+        self._volume_remover = VolumeRemover(self._volumes, self._node_id, self._volume_users.has_standalone_container)
         self._execs = ExecManager(runtime, events)
         self._sharing = PeerBlobSharing(images.components, self._peers, self._peer_server)
         self._registry = ClusterRegistryServer(
@@ -253,6 +270,7 @@ class WorkerDaemon:
 
     async def start_up(self, stack: AsyncExitStack) -> None:
         """Start the components in dependency order. `stack` closes them in reverse order."""
+        await asyncio.to_thread(self._reserve.release_part_if_full)
         self._builder.load_build_cache()
         await self._proxy.start_up()  # first, so that restarting containers can take over its ports
         for start_up, close in (
@@ -365,16 +383,25 @@ class WorkerDaemon:
         async def evict_cached_images(_free_bytes: int) -> None:
             await self._registry.cache_evictor.evict(measure_missing_bytes(settings.root, min_free))
 
-        self._disk_monitor = DiskPressureMonitor(
+        self._retention = SlotVolumeRetention(self._containers, self._volumes)
+        self._ended_tasks = EndedTaskCleaner(self._containers, self._images, self._retention)
+        self._disk_monitor = monitor = DiskPressureMonitor(
             settings.root,
             min_free,
             reclaimers=[
+                self._ended_tasks.reclaim_space,
                 self._image_collector.reclaim_space,
                 *([evict_cached_images, drop_old_revisions] if policy else ()),
                 build_cache.reclaim_space,
                 self._containers.log_archive.reclaim_space,
                 self._standby_images.reclaim_space,
             ],
+            refill_reserve=self._reserve.refill,
+        )
+        roots = self._images.components.roots
+        self._disk_consumers = LargestConsumerReporter(monitor, self._containers, roots, self._volumes)
+        self._task_space = TaskSpaceProvider(
+            monitor, self._disk_consumers, self._ended_tasks, self._reserve, self._containers
         )
 
     def _can_restore_from(self, domain: str) -> bool:
@@ -410,6 +437,8 @@ class WorkerDaemon:
             self._task_volumes,
             self._synced_mounts,
             self._preview_remover,
+            self._retention,
+            self._task_space,
         )
         return ManagerSession(
             self._settings,
@@ -417,6 +446,8 @@ class WorkerDaemon:
             self._host,
             self._services,
             consumers=[
+                self._ended_tasks,
+                self._task_space,
                 self._backend_filter,
                 self._domain_relay,
                 self._lease_server,
@@ -442,6 +473,7 @@ class WorkerDaemon:
                 self._standby_images,
                 self._host_paths,
                 self._disk_monitor,
+                self._disk_consumers,
                 self._disk_hangs,
                 self._node_health,
                 OverdueDutyReporter(duty_ledger()),
@@ -454,7 +486,13 @@ class WorkerDaemon:
             locator=self._sharing.locator,
             peer_server=self._peer_server,
             checkup=self._checker.run_checks,
-            usage=UsageReporter(self._networks, self._proxy, self._containers, self._sampler),
+            usage=UsageReporter(
+                self._networks,
+                self._proxy,
+                self._containers,
+                self._sampler,
+                LoadMeter(self._settings.cgroup_root, self._containers, self._proxy),
+            ),
             announce_removal=self._node_health.announce_removal,
             lease=self._lease,
             volumes=self._task_volumes,
@@ -467,7 +505,7 @@ class WorkerDaemon:
         routes = self.shared_routes()
         audit_queue = create_audit_queue(settings.audit_log)
         audit = AuditLog(audit_queue, membership) if audit_queue else None
-        peer_backups = PeerBackupHandler(self._backups.backups, settings, self._volumes, self._containers)
+        peer_backups = PeerBackupHandler(self._backups.backups, settings, self._volumes, self._volume_users)
         peer_files = PeerBackupFiles(BackupFileReader(self._backups.backups))
         tunnel_routes = [*routes, *backups.backup_routes(peer_backups), *backup_file_routes(peer_files)]
         tunnel = await stack.enter_async_context(
@@ -486,13 +524,18 @@ class WorkerDaemon:
         api_routes = [*self.local_only_routes(pool), *routes]
         app = server.create_api_app(api_routes, authenticate, audit, public, self._domain_gate)
         find_name_holder = partial(find_stopped_name_holder, self._containers)
-        app.middlewares.append(RemoteContainerProxy(manager.get, membership, pool, find_name_holder).middleware)
+        accesses = AccessReporter(manager, settings.root / "undelivered-audit.json")
+        auditor = AccessAuditor(accesses, self._containers.get)
+        remote = RemoteContainerProxy(manager.get, membership, pool, find_name_holder, auditor.record_container_request)
+        app.middlewares.append(remote.middleware)
         app.middlewares.append(DeployRoleAccessControl(self._containers, self._execs, manager.get).authorize)
+        app.middlewares.append(auditor.record_request)
         docker_listener = stack.enter_context(DockerSocketListener(settings, DockerSocketPath()))
         sockets = [str(settings.socket), *docker_listener.list_served_paths()]
         async with asyncio.TaskGroup() as group:
             if audit_queue:
                 group.create_task(audit_queue.run(), name="audit log")
+            group.create_task(accesses.run(), name="audit records")
             engine_task = group.create_task(self._containers.run(), name="containers")
             group.create_task(self._lease_client.run(), name="peer lease client")
             group.create_task(run_with_restarts("peer lease expiry", self._lease_server.run), name="peer lease expiry")
@@ -510,6 +553,7 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("node checks", self._failed_checks.run), name="node checks")
             group.create_task(run_with_restarts("node health", self._node_health.run), name="node health")
             group.create_task(run_with_restarts("remove volumes", self._volume_remover.run), name="remove volumes")
+            group.create_task(run_with_restarts("measure volumes", self._volume_sizes.run), name="measure volumes")
             group.create_task(run_with_restarts("remove previews", self._preview_remover.run), name="remove previews")
             group.create_task(self._replicator.run(), name="volume replication")
             group.create_task(self._import_host.helpers.run(), name="import helpers")
@@ -517,7 +561,7 @@ class WorkerDaemon:
             announcer = ManagerMoveAnnouncer(membership, manager, self._peers)
             group.create_task(run_with_restarts("announce moves", announcer.run), name="announce moves")
             group.create_task(run_with_restarts("blob cache", self._sharing.trim_cache_periodically), name="blob cache")
-            observers = [audit.record_request] if audit else []
+            observers = [audit.record_request, FailedSignInLimit().limit_failures] if audit else []
             group.create_task(self._registry.run(observers, users, self._networks.registry_sockets), name="registry")
             group.create_task(run_with_restarts("build cache", self._builder.cache.run), name="build cache")
             group.create_task(run_with_restarts("standby images", self._standby_images.run), name="standby images")
@@ -531,6 +575,7 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("firewall", self._networks.firewall_watcher.run), name="firewall")
             group.create_task(self._networks.repair_drift(), name="network repair")
             group.create_task(run_with_restarts("disk pressure", self._disk_monitor.run), name="disk pressure")
+            group.create_task(run_with_restarts("disk consumers", self._disk_consumers.run), name="disk consumers")
             group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
             group.create_task(users.watch_user_updates(), name="users")
             backup_task = group.create_task(self._backups.run(), name="backups")
@@ -541,6 +586,8 @@ class WorkerDaemon:
                 group.create_task(run_with_restarts("domain TLS", self._domain_listener.run), name="domain TLS")
                 group.create_task(run_with_restarts("domain relay", self._domain_relay.run), name="domain relay")
                 group.create_task(refresh_socket_mounts(self._containers.list(), sockets), name="socket mounts")
+                if any(container.running for container in self._containers.list()):  # else the profile may be Docker's
+                    group.create_task(refresh_default_profile(), name="AppArmor profile")
                 self._events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
                 try:
@@ -622,6 +669,7 @@ class WorkerDaemon:
             *checkup.routes(self._networks, manager, self._checker),
             *listing.routes(manager, pool),
             *git_project.routes(self._builder, self._sandbox_socket),
+            *tag_lookup.routes(self._distribution),
             *cluster.deploy_routes(
                 self._settings,
                 self._images,
@@ -635,6 +683,7 @@ class WorkerDaemon:
                 BackupLookup(router, operations.targets, manager),
             ),
             *remote_access.RemoteAccessEndpoints(manager, pool).routes(),
+            *ClusterVolumeEndpoints(manager, pool, self._volumes, self._node_id).routes(),
             *ok_to_stop.routes(manager, pool),
             *usage.ClusterUsageEndpoints(manager, pool).routes(),
             *backups.backup_routes(router),
@@ -686,6 +735,14 @@ class WorkerDaemon:
             *stats.container_top_routes(runtime, containers),
             *usage.routes(self._sampler),
             *volumes.routes(events, self._volumes, manager, previews, self._task_volumes.find_placement, self._node_id),
+            *NodeVolumeEndpoints(
+                settings,
+                self._volumes,
+                self._volume_users,
+                self._volume_sizes,
+                self._backups.backups.latest,
+                self._preview_remover.is_of_removed_preview,
+            ).routes(),
             *system.SystemEndpoints(settings, events, self._images, containers, manager, membership).routes(),
             *diskusage.routes(self._images, self._volumes, containers, builder),
             *address.routes(settings, membership, self._api_listener),

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from cli.api.ssh import SshDestination
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from cli.api.ssh import SshDestination
 
 
 class _ValueObject:
@@ -44,6 +47,11 @@ class Endpoint(_ValueObject):
         self.ssh, self.relay_command = ssh, relay_command
         self.remote_path = remote_path
         self.hint = ""
+
+    @property
+    def is_domain(self) -> bool:
+        """Whether the address is the dashboard's domain, which has a public certificate and leads to any working manager."""
+        return self.url.startswith("https://")
 
     @property
     def auth_headers(self) -> dict[str, str]:

@@ -9,21 +9,23 @@ import json
 import string
 import time
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from cli.api.address import Endpoint
-from cli.api.clock import Clock
-from cli.api.connection import DaemonConnection, connect_to_daemon
+from cli.api.connect import connect_to_daemon
+from cli.api.connection import DaemonConnection
 from cli.api.errors import ApiError, CliError
 from cli.api.exchange import Body, HttpExchange
 from cli.api.response import DaemonResponse
-from cli.api.ssh import resolve_ssh_hostname
 from cli.api.urls import with_query
 from common.reasons import ErrorCode
 from common.version import USER_AGENT, describe_unsupported_release, is_unsupported_version
+
+if TYPE_CHECKING:
+    from cli.api.clock import Clock
 
 Transport = Callable[[Endpoint, float | None], DaemonConnection]
 
@@ -66,6 +68,8 @@ class DaemonClient:
     def host(self) -> str:
         """The daemon's hostname, as seen from this machine."""
         if self._endpoint.ssh is not None:
+            from cli.api.ssh import resolve_ssh_hostname
+
             return resolve_ssh_hostname(self._endpoint.ssh)
         return self._endpoint.host or "localhost"
 
@@ -103,6 +107,13 @@ class DaemonClient:
             for target in sent:
                 if unread := self._prefetched.pop(target, None):
                     unread.connection.close()
+
+    def read_ahead(self, names: Sequence[str], target: Callable[[str], str]) -> Iterator[str]:
+        """Yield each name while its `target` is prefetched, so that the daemon works while the caller does."""
+        for start in range(0, len(names), MAX_PREFETCHED):
+            batch = names[start : start + MAX_PREFETCHED]
+            with self.prefetch(map(target, batch)):
+                yield from batch
 
     def discard_prefetched(self) -> None:
         """Drop the unread responses, after a wait has made them stale."""

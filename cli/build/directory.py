@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import io
 import os
 import tarfile
 from collections.abc import Callable, Iterator
 
 from cli.api.errors import CliError
-from cli.copy.pack import tar_member
+from cli.copy.pack import HardLinks, tar_member
 from common.errors import InvalidArgument
 from common.fs.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
 from common.fs.local_files import to_posix_path
@@ -69,18 +68,18 @@ class BuildContextDirectory:
 
     def tar_members(self, prefix: str = "") -> Iterator[bytes]:
         """Yield the tar stream without its end marker, prefixing each name with `prefix`. Raises CliError if a file is unreadable."""
-        with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
-            if self._external_dockerfile is not None:
-                ignore = f"{self._ignore_text.rstrip()}\n{self.dockerfile_name}\n{DOCKERIGNORE}\n"
-                yield _tar_file_entry(self.dockerfile_name, self._external_dockerfile)
-                yield _tar_file_entry(DOCKERIGNORE, ignore.encode(errors="surrogateescape"))
-            if prefix:
-                yield _tar_directory_entry(prefix)
-            for path, name in self._walk_with_parents():
-                try:
-                    yield from tar_member(archive, path, prefix + name, keep_owner=False)
-                except OSError as error:
-                    raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+        hard_links: HardLinks = {}
+        if self._external_dockerfile is not None:
+            ignore = f"{self._ignore_text.rstrip()}\n{self.dockerfile_name}\n{DOCKERIGNORE}\n"
+            yield _tar_file_entry(self.dockerfile_name, self._external_dockerfile)
+            yield _tar_file_entry(DOCKERIGNORE, ignore.encode(errors="surrogateescape"))
+        if prefix:
+            yield _tar_directory_entry(prefix)
+        for path, name in self._walk_with_parents():
+            try:
+                yield from tar_member(hard_links, path, prefix + name, keep_owner=False)
+            except OSError as error:
+                raise CliError(f"cannot read {path}: {error.strerror or error}") from None
 
     def _walk_with_parents(self) -> Iterator[tuple[str, str]]:
         """Also yield the excluded directories that have included contents, whose modes BuildKit keeps."""

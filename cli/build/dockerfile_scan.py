@@ -82,6 +82,11 @@ def may_download(text: str, build_args: Mapping[str, str | None]) -> bool:
     return False
 
 
+def list_run_networks(text: str) -> set[str]:
+    runs = (flags for keyword, flags, _ in _split_instructions(text) if keyword == "RUN")
+    return {value for flags in runs for name, value in flags if name == "network"}
+
+
 def _declare_variables(words: list[str], build_args: Mapping[str, str | None], variables: dict[str, str]) -> None:
     for word in words:
         name, _, default = word.partition("=")

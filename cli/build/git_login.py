@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from common.fs.gitsource import GitLogin, split_git_login, user_git_environment
-from common.masking import mask_process_command_line
+from common.process_arguments import mask_process_command_line
 
 _HELPER = """!f() { printf 'username=%s\\npassword=%s\\n' "$SHOAL_GIT_NAME" "$SHOAL_GIT_PASSWORD"; }; f"""
 

@@ -16,7 +16,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from cli.api.client import DaemonClient
-from cli.api.connection import DaemonConnection, connect_unix_socket
+from cli.api.connect import connect_unix_socket
+from cli.api.connection import DaemonConnection
 from cli.api.errors import CliError
 
 _AGENT_PATH = "/shoal/v1/build/agent"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from cli.api.urls import object_path
-from cli.escape import escape_control_chars
+from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, quiet_option
 from cli.flags.types import DURATION, RenamedChoice
@@ -23,7 +23,7 @@ from cli.stack.confirm.announce import announce_remote_target
 from common.notation.renamed import NOTIFICATION_TOPICS
 
 if TYPE_CHECKING:
-    from common.responses.notifications import ReceiverJson, ReceiverTestJson
+    from common.responses.notifications import CreatedReceiverJson, ReceiverJson, ReceiverTestJson
 
 _RECEIVERS_PATH = "shoal/v1/cluster/receivers"
 _RECEIVER_TYPES = ("webhook", "slack", "ntfy", "mail", "heartbeat")
@@ -40,6 +40,8 @@ _TOPICS = (
     "losses",
     "replication",
     "deploys",
+    "load",
+    "images",
     "deployed",
 )
 
@@ -109,7 +111,9 @@ def add(
     }
     if str(request["Address"]).startswith("smtp") and "@" not in str(request["Address"]):
         warn_ignored({"--password-file": password_file}, "without a username: use smtp://USER@HOST")
-    session.client.post(f"/{_RECEIVERS_PATH}", request)
+    response: CreatedReceiverJson = session.client.post(f"/{_RECEIVERS_PATH}", request)
+    for warning in response.get("Warnings", ()):
+        echo(f"WARNING: {escape_control_chars(warning)}", err=True)
     print(name)
 
 

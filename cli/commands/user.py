@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -14,6 +14,7 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path, percent_encode
+from cli.consent import require_consent, yes_option
 from cli.context_archive import pack_cli_context
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
@@ -42,7 +43,7 @@ _WEB_OPTION = click.option(
     "--web",
     multiple=True,
     metavar="HOST",
-    help="Hostname that these stacks can use (e.g. *.shop.example.com); repeatable",
+    help="Hostname that these stacks can use (e.g. *.shop.example.com), or hostnames_from for that option; repeatable",
 )
 _EXPIRES_OPTION = click.option("--expires", type=DURATION, help="Validity period (default 365d)")
 _CREDENTIAL_OPTIONS = option_group(
@@ -199,16 +200,20 @@ def _write_context_file(path: str, data: bytes) -> None:
 @_ROLE_OPTION
 @_STACK_OPTION
 @_WEB_OPTION
+@yes_option
 @name_argument("NAME")
 @click.pass_obj
-def update(session: CliSession, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...]) -> None:
+def update(session: CliSession, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...], yes: bool) -> None:
     """The given stacks and hostnames replace the previous ones. The user's open connections are closed."""
     announce_remote_target(session, "User", name)
     fields: dict[str, Any] = {"Role": role, "Stacks": [*stacks], "Web": [*web]}
     request = {field: value for field, value in fields.items() if value}
     if not request:
         raise click.UsageError("nothing to update: pass --role, --stack or --web")
-    session.client.post(object_path(_USERS_PATH, name, "update"), request)
+    force = False
+    if role not in ("", "admin"):
+        force = _require_consent_to_lose_admins(session.client, [name], yes=yes)
+    session.client.post(object_path(_USERS_PATH, name, "update"), request, force=force)
     print(name)
 
 
@@ -320,16 +325,30 @@ def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
 
 
 @click.command(cls=ShoalCommand, usage="NAME [NAME...]")
+@yes_option
 @names_argument("NAME")
 @click.pass_obj
-def rm(session: CliSession, names: tuple[str, ...]) -> None:
-    """Takes effect on all managers within a second and closes the users' open connections."""
+def rm(session: CliSession, yes: bool, names: tuple[str, ...]) -> None:
+    """Takes effect on all managers within a second and closes the users' open connections. Stops at the last admin."""
     announce_remote_target(session, "User", *names)
-    for_each_name(names, partial(_remove_user, session.client))
+    force = _require_consent_to_lose_admins(session.client, names, yes=yes)
+    for_each_name(names, partial(_remove_user, session.client, force=force))
 
 
-def _remove_user(client: DaemonClient, name: str) -> None:
+def _require_consent_to_lose_admins(client: DaemonClient, names: Sequence[str], *, yes: bool) -> bool:
+    """Stop if no admin would remain without these users. Return whether the user has consented to that."""
+    stops: list[str] = []
+    for name in names:
+        with suppress(ApiError):  # the change itself reports a user that does not exist
+            user: UserJson = client.get(object_path(_USERS_PATH, name), dependents=1, **{"with": [*names]})
+            stops = user.get("Stops", [])
+            break
+    require_consent(stops, yes=yes)
+    return yes or bool(stops)
+
+
+def _remove_user(client: DaemonClient, name: str, *, force: bool) -> None:
     user: UserJson = client.get(object_path(_USERS_PATH, name), dependents=1)
-    client.delete(object_path(_USERS_PATH, name))
+    client.delete(object_path(_USERS_PATH, name), force=force)
     for warning in user.get("RemovalWarnings", ()):
         echo(f"WARNING: {warning}", err=True)

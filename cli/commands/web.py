@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from cli.api.errors import CliError
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import Decorator
@@ -118,6 +119,13 @@ def parse_hostname(address: str) -> str:
 @click.option("--trusted", multiple=True, metavar="NETWORK",
                 help="Network of trusted upstream proxies that report the client address; repeatable")  # fmt: skip
 @click.option(
+    "--trusted-header",
+    "trusted_headers",
+    multiple=True,
+    metavar="NAME",
+    help="Further X-Forwarded-* header that the trusted proxies always set themselves; repeatable",
+)
+@click.option(
     "--proxy-protocol", type=click.Choice(["on", "off"]), help="Whether trusted proxies use the PROXY protocol"
 )
 @click.option(
@@ -138,6 +146,7 @@ def update(
     dns: str | None,
     dns_file: str | None,
     trusted: tuple[str, ...],
+    trusted_headers: tuple[str, ...],
     proxy_protocol: str | None,
     health_port: str | None,
     labels: str | None,
@@ -154,7 +163,8 @@ def update(
         "BindingKey": read_input_text(key, "the EAB key") if key else None,
         "DNS": dns,
         "DNSSettings": dns_settings,
-        "Trusted": [network for network in trusted if network] if trusted else None,
+        "Trusted": _parse_list(trusted),
+        "TrustedHeaders": _parse_list(trusted_headers),
         "ProxyProtocol": proxy_protocol and proxy_protocol == "on",
         "HealthPort": _parse_health_port(health_port),
         **route_labels_setting(labels),
@@ -162,19 +172,33 @@ def update(
     changes = {field: value for field, value in changes.items() if value is not None}
     if dns is None and dns_settings == {}:
         raise click.UsageError(f"{dns_file} contains no settings: expected name=value lines")
+    if trusted_headers and "TrustedHeaders" not in _fetch_settings(session):
+        raise CliError("--trusted-header needs Shoal 0.9.0 on all managers: run `shoal cluster upgrade`")
     if changes:
         session.client.post(f"{WEB_PATH}/settings", changes)
-        if proxy_protocol == "on" and not _fetch_settings(session)["Trusted"]:
-            echo("WARNING: --proxy-protocol has no effect until you add a network with --trusted", err=True)
+        if proxy_protocol == "on":
+            _warn_if_no_proxy_is_trusted(session, "--proxy-protocol")
+        if any(trusted_headers):
+            _warn_if_no_proxy_is_trusted(session, "--trusted-header")
         return
     for setting, value in _fetch_settings(session).items():
         text = ", ".join(value) if isinstance(value, list) else str(value)
         print(f"{setting}: {escape_control_chars(text)}".rstrip())
 
 
+def _warn_if_no_proxy_is_trusted(session: CliSession, flag: str) -> None:
+    if not _fetch_settings(session)["Trusted"]:
+        echo(f"WARNING: {flag} has no effect until you add a network with --trusted", err=True)
+
+
 def _fetch_settings(session: CliSession) -> WebSettingsJson:
     settings: WebSettingsJson = session.client.get(f"{WEB_PATH}/settings")
     return settings
+
+
+def _parse_list(values: tuple[str, ...]) -> list[str] | None:
+    """Return the values of a repeatable flag, or None if it was not passed. An empty value clears the list."""
+    return [value for value in values if value] if values else None
 
 
 def _parse_health_port(text: str | None) -> int | None:

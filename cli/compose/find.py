@@ -49,8 +49,10 @@ from common.fs.local_files import to_posix_path
 
 EXIT_NO_COMPOSE_FILE = 14  # same code as Docker Compose
 # The settings that decide which services and volumes a command covers.
-_SELECTION_PATHS = r"name|include|volumes|services\..+\.(profiles|extends|depends_on|links|volumes|volumes_from)"
-_IMAGE_PATHS = r"services\..+\.image"
+_SELECTION_PATHS = (
+    r"name|include|volumes|(services|jobs)\..+\.(profiles|extends|depends_on|links|triggers|volumes|volumes_from)"
+)
+_IMAGE_PATHS = r"(services|jobs)\..+\.image"
 
 
 class InvalidProjectName(CliError):
@@ -111,6 +113,7 @@ class ComposeProject(NamedTuple):
     files_source: str = ""  # "--file", "--path" or the source of COMPOSE_FILE; empty for the default files
     options: ComposeProjectOptions = ComposeProjectOptions()
     pulls_always: bool = False  # services with data follow their tags too
+    is_upgrade: bool = False  # its builds count for later deploys only once `service upgrade` has deployed them
     import_choice: str = ASK_ABOUT_IMPORT
     followed_root: str = ""  # the root of the checkout if that is the cluster's own, of a followed repository
     is_confirmed: bool = False  # differences from the deployed checkout are only reported, as with --yes
@@ -134,12 +137,19 @@ class ProjectLoader:
         self._name = options.name
         self._stored = StoredVariables()
         self._needed_paths: re.Pattern[str] | None = None
+        self._allows_manual_jobs = False
 
     def for_selection(self, *, with_images: bool = False) -> ProjectLoader:
         """Return a loader that requires only the variables that select services and volumes. Do not deploy its project."""
         paths = f"{_SELECTION_PATHS}|{_IMAGE_PATHS}" if with_images else _SELECTION_PATHS
         loader = copy(self)
         loader._needed_paths = re.compile(rf"({paths})($|[.\[])")
+        return loader
+
+    def with_manual_jobs(self) -> ProjectLoader:
+        """Return a loader that treats the manual jobs that the command names as services. Do not deploy them."""
+        loader = copy(self)
+        loader._allows_manual_jobs = True
         return loader
 
     def with_stored(self, stored: StoredVariables) -> ProjectLoader:
@@ -275,7 +285,7 @@ class ProjectLoader:
     def _merge_files(
         self, paths: Sequence[str], variables: ProjectVariables, *, interpolates: bool
     ) -> MergedComposeFiles:
-        return load_compose(
+        compose = load_compose(
             paths,
             variables,
             variables=interpolates,
@@ -285,6 +295,7 @@ class ProjectLoader:
             reader=self._reader,
             needed_paths=self._needed_paths,
         )
+        return compose.with_manual_jobs(self._options.services) if self._allows_manual_jobs else compose
 
     def _read_variables(
         self, paths: Sequence[str], on_unset: UnsetCallback = ignore_unset_variable
@@ -478,6 +489,8 @@ def with_dependencies(compose: MergedComposeFiles, names: Iterable[str]) -> Sequ
 
 
 def _require_service(compose: MergedComposeFiles, name: str) -> dict[str, Any]:
+    if name not in compose["services"] and compose.is_manual_job(name):
+        raise CliError(f"{name} is a manual job: start it with `shoal compose run {name}`")
     if name not in compose["services"]:
         raise CliError(f"no such service: {name} (available: {', '.join(sorted(compose['services']))})")
     return compose["services"][name]

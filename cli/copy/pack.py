@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
-import io
 import os
 import stat
+import sys
 import tarfile
 from collections.abc import Iterable, Iterator
 
 from cli.api.errors import CliError
 from common.fs import sparse_files
-from common.fs.local_files import archive_permissions, open_scanned_file
+from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
 
 CHUNK_SIZE = 256 * 1024
+_MEMBER_TYPES = {  # tar cannot represent sockets
+    stat.S_IFREG: tarfile.REGTYPE,
+    stat.S_IFDIR: tarfile.DIRTYPE,
+    stat.S_IFLNK: tarfile.SYMTYPE,
+    stat.S_IFIFO: tarfile.FIFOTYPE,
+    stat.S_IFCHR: tarfile.CHRTYPE,
+    stat.S_IFBLK: tarfile.BLKTYPE,
+}
+
+HardLinks = dict[tuple[int, int], str]  # an archive's first name for each device and inode
 
 
 def pack_tar(source: str, name: str) -> Iterator[bytes]:
@@ -22,37 +32,67 @@ def pack_tar(source: str, name: str) -> Iterator[bytes]:
 
 def pack_members(members: Iterable[tuple[str, str]]) -> Iterator[bytes]:
     """Yield the archive of the given (local path, name in the archive) pairs."""
-    with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
-        for path, member_name in members:
-            try:
-                yield from tar_member(archive, path, member_name)
-            except OSError as error:
-                raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+    hard_links: HardLinks = {}
+    for path, member_name in members:
+        try:
+            yield from tar_member(hard_links, path, member_name)
+        except OSError as error:
+            raise CliError(f"cannot read {path}: {error.strerror or error}") from None
     yield bytes(2 * tarfile.BLOCKSIZE)
 
 
 def _walk(source: str, name: str) -> Iterator[tuple[str, str]]:
     yield source, name
     if os.path.isdir(source) and not os.path.islink(source):
-        with os.scandir(source) as entries:
-            children = sorted(entry.name for entry in entries)
-        for child in children:
-            yield from _walk(os.path.join(source, child), f"{name}/{child}")
+        yield from _walk_children(source, name)
 
 
-def tar_member(archive: tarfile.TarFile, path: str, name: str, *, keep_owner: bool = True) -> Iterator[bytes]:
-    """Yield the tar entry of one file, or nothing for a socket. `archive` tracks hard links. Raises OSError.
-    Without `keep_owner`, the entry belongs to root and its mtime is truncated to seconds, as in Docker's client. The local user should
-    own nothing in an image, and a fractional mtime would cost an extra header per file.
+def _walk_children(directory: str, name: str) -> Iterator[tuple[str, str]]:
+    with os.scandir(directory) as entries:
+        children = sorted(entries, key=lambda entry: entry.name)
+    for child in children:
+        if child.is_dir(follow_symlinks=False):
+            yield from _walk(child.path, f"{name}/{child.name}")
+        else:
+            yield child.path, f"{name}/{child.name}"
+
+
+def tar_member(hard_links: HardLinks, path: str, name: str, *, keep_owner: bool = True) -> Iterator[bytes]:
+    """Yield the tar entry of one file, or nothing for a socket. Raises OSError.
+
+    Without `keep_owner`, the entry belongs to root, because the local user should own nothing in an image.
     """
-    if stat.S_ISSOCK(os.lstat(path).st_mode):
+    status = os.lstat(path)
+    if stat.S_IFMT(status.st_mode) not in _MEMBER_TYPES:
         return
-    info = archive.gettarinfo(path, name)
-    info.mode = archive_permissions(info.mode)
-    if not keep_owner:
-        info.uid, info.gid, info.uname, info.gname = 0, 0, "", ""
-        info.mtime = int(info.mtime)
+    info = _describe_file(path, name, status)
+    if keep_owner:
+        info.uid = status.st_uid
+        info.gid = status.st_gid
+
+    if info.isreg() and status.st_nlink > 1 and status.st_ino:  # some file systems have no inode numbers
+        first_name = hard_links.setdefault((status.st_dev, status.st_ino), info.name)
+        if first_name != info.name:
+            info.type = tarfile.LNKTYPE
+            info.linkname = first_name
+            info.size = 0
     yield from _entry_chunks(path, info)
+
+
+def _describe_file(path: str, name: str, status: os.stat_result) -> tarfile.TarInfo:
+    """Replace `TarFile.gettarinfo`, which looks up user and group names that daemons ignore."""
+    info = tarfile.TarInfo(to_posix_path(name).lstrip("/"))
+    info.type = _MEMBER_TYPES[stat.S_IFMT(status.st_mode)]
+    info.mode = archive_permissions(status.st_mode)
+    info.mtime = int(status.st_mtime)  # as in Docker's client; a fraction would cost an extra header
+    if info.isreg():
+        info.size = status.st_size
+    elif info.issym():
+        info.linkname = os.readlink(path)
+    elif sys.platform != "win32" and info.isdev():
+        info.devmajor = os.major(status.st_rdev)
+        info.devminor = os.minor(status.st_rdev)
+    return info
 
 
 def _entry_chunks(path: str, info: tarfile.TarInfo) -> Iterator[bytes]:

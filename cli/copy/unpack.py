@@ -6,7 +6,6 @@ Symlinks themselves are created unchanged.
 
 from __future__ import annotations
 
-import copy
 import io
 import os
 import sys
@@ -17,30 +16,38 @@ from contextlib import suppress
 from cli.api.errors import CliError
 from cli.copy.paths import CopyDestination
 
+_COPY_SIZE = 256 * 1024
 
-class ChunkReader(io.RawIOBase):
-    """Exposes an iterator of byte chunks as a readable file."""
+
+class _ChunkReader(io.RawIOBase):
+    """Exposes an iterator of byte chunks as a file that seeks only forward. tarfile's own stream mode copies far more."""
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
         self._chunks = chunks
-        self._buffer = b""
-
-    def readable(self) -> bool:
-        return True
+        self._chunk = io.BytesIO()
+        self._position = 0
 
     def read(self, size: int = -1) -> bytes:
-        parts = [self._buffer]
-        length = len(self._buffer)
-        while size < 0 or length < size:
-            chunk = next(self._chunks, b"")
-            if not chunk:
-                break
-            parts.append(chunk)
-            length += len(chunk)
-        data = b"".join(parts)
-        end = len(data) if size < 0 else size
-        self._buffer = data[end:]
-        return data[:end]
+        if size < 0:
+            raise tarfile.ReadError("negative size")
+        parts = [self._chunk.read(size)]
+        missing = size - len(parts[0])
+        while missing and (chunk := next(self._chunks, b"")):
+            self._chunk = io.BytesIO(chunk)
+            parts.append(self._chunk.read(missing))
+            missing -= len(parts[-1])
+        self._position += size - missing
+        return b"".join(parts)
+
+    def tell(self) -> int:
+        return self._position
+
+    def seek(self, offset: int, _whence: int = os.SEEK_SET) -> int:
+        if offset < self._position:
+            raise tarfile.StreamError("seeking backwards is not allowed")
+        while offset > self._position and self.read(min(offset - self._position, _COPY_SIZE)):
+            pass
+        return self._position
 
 
 def extract_tar(
@@ -58,7 +65,7 @@ def extract_tar(
     if not os.path.isdir(dest.directory):
         raise CliError(f"directory {dest.directory} does not exist")
     try:
-        with tarfile.open(fileobj=ChunkReader(chunks), mode="r|") as archive:
+        with tarfile.TarFile(fileobj=_ChunkReader(chunks), copybufsize=_COPY_SIZE) as archive:
             _TarExtractor(archive, dest, owners, has_root).run(select)
     except tarfile.TarError as error:
         raise CliError(f"invalid archive from the container: {error}") from None
@@ -74,28 +81,20 @@ class _TarExtractor:
         self._root_components = 1 if has_root else 0
         self._preserve_owners = owners
         self._directories: list[tarfile.TarInfo] = []
+        self._checked_directory = ""  # is inside the root, at least until the next link is created
         archive.extraction_filter = staticmethod(lambda member, _: member)
         if not owners:
             archive.chown = lambda *_: None  # type: ignore[method-assign] # tarfile lets its steps be replaced
 
     def run(self, select: Callable[[tarfile.TarInfo], bool]) -> None:
         for member in filter(select, self._archive):
-            renamed = self._relocate_member(member)
-            if renamed is not None:
-                self._extract(renamed)
+            member.name = self._destination_name(member.name)
+            if member.islnk():
+                member.linkname = self._destination_name(member.linkname)
+            if member.name:  # the root has no name if only its contents are copied
+                self._extract(member)
         for directory in reversed(self._directories):
             self._set_directory_metadata(directory)
-
-    def _relocate_member(self, member: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        """Return a renamed copy of the member. When copying only a directory's contents, return None for the root."""
-        name = self._destination_name(member.name)
-        if not name:
-            return None
-        renamed = copy.copy(member)  # TarInfo.replace is missing in Debian 12
-        renamed.name = name
-        if member.islnk():
-            renamed.linkname = self._destination_name(member.linkname)
-        return renamed
 
     def _destination_name(self, name: str) -> str:
         """Replace the archive's root with the destination name."""
@@ -106,7 +105,11 @@ class _TarExtractor:
 
     def _extract(self, member: tarfile.TarInfo) -> None:
         target = os.path.join(self._root, member.name)
-        self._check_within_root(os.path.dirname(target), member.name)
+        directory = os.path.dirname(target)
+        if directory != self._checked_directory:
+            self._check_within_root(directory, member.name)
+        self._checked_directory = directory if member.isreg() else ""
+
         if member.isdev() and not member.isfifo():
             raise CliError(f"cannot copy {member.name}: device files are not supported")
         if member.isdir():
@@ -120,11 +123,10 @@ class _TarExtractor:
 
     def _extract_atomically(self, member: tarfile.TarInfo, target: str) -> None:
         """Write the member under a temporary name first, so that an interrupted copy leaves an existing file intact."""
-        partial = copy.copy(member)
-        partial.name = os.path.join(os.path.dirname(member.name), f".shoal-partial-{os.urandom(8).hex()}")
-        partial_path = os.path.join(self._root, partial.name)
+        member.name = os.path.join(os.path.dirname(member.name), f".shoal-partial-{os.urandom(8).hex()}")
+        partial_path = os.path.join(self._root, member.name)
         try:
-            self._archive.extract(partial, self._root, numeric_owner=True)
+            self._archive.extract(member, self._root, numeric_owner=True)
             os.replace(partial_path, target)
         except OSError as error:
             error.filename = target

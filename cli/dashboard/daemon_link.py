@@ -13,8 +13,9 @@ import aiohttp
 from yarl import URL
 
 from cli.api.address import Endpoint
-from cli.api.connection import CONNECT_TIMEOUT, tls_context
+from cli.api.connect import CONNECT_TIMEOUT
 from cli.api.errors import ConnectError
+from cli.api.tls import tls_context
 from cli.dashboard.ssh_connector import SshConnector
 from common.net.internal_http import create_internal_session
 from common.text.addresses import bracket_ipv6

@@ -58,7 +58,7 @@ class DashboardServer:
     ) -> None:
         self._daemon = daemon
         self._auth = auth
-        self._files = files
+        self._files = dashboard.StaticFiles(files)
         self._session_info = session
         self._complete_deployment = complete
         self._tickets = tickets.AuthTicketStore()
@@ -117,7 +117,7 @@ class DashboardServer:
 
     async def _serve_file(self, request: web.Request) -> web.StreamResponse:
         name = request.match_info.get("file")
-        return dashboard.redirect_to_dashboard() if name is None else dashboard.static_file_response(self._files, name)
+        return dashboard.redirect_to_dashboard() if name is None else await self._files.respond(request, name)
 
     async def _login(self, request: web.Request) -> web.StreamResponse:
         """Redeem the ticket for a session token. A browser that is already authenticated may reopen the URL."""

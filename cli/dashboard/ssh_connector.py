@@ -9,7 +9,8 @@ import aiohttp
 from aiohttp.client_proto import ResponseHandler
 
 from cli.api.address import Endpoint
-from cli.api.connection import DaemonConnection, connect_to_daemon
+from cli.api.connect import connect_to_daemon
+from cli.api.connection import DaemonConnection
 from cli.api.errors import CliError
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import json
 import math
 import os
@@ -17,7 +16,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.execs import wait_exec_exit_code
 from cli.api.urls import CLUSTER_PATH, object_path
-from cli.copy.pack import tar_member
+from cli.copy.pack import HardLinks, tar_member
 from cli.develop.changes import NEVER_SYNCED, PendingFileSync
 from cli.develop.targets import FileSyncTarget
 from cli.terminal.frames import StdioFrameDecoder
@@ -221,12 +220,12 @@ def _outermost_paths(paths: Iterable[str]) -> Iterator[str]:
 
 
 def _pack_files(files: Mapping[str, str]) -> Iterator[bytes]:
-    with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
-        for target, path in files.items():
-            try:
-                yield from tar_member(archive, path, target, keep_owner=False)
-            except FileNotFoundError:
-                continue  # the next scan reports the deletion
-            except OSError as error:
-                raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+    hard_links: HardLinks = {}
+    for target, path in files.items():
+        try:
+            yield from tar_member(hard_links, path, target, keep_owner=False)
+        except FileNotFoundError:
+            continue  # the next scan reports the deletion
+        except OSError as error:
+            raise CliError(f"cannot read {path}: {error.strerror or error}") from None
     yield bytes(2 * tarfile.BLOCKSIZE)

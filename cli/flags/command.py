@@ -8,9 +8,17 @@ from typing import Any
 
 import click
 
-from cli import suggest
 from cli.catalog import FIRST_COMMANDS, CommandEntry, load_command
 from cli.flags.normalize import normalize_args
+
+
+class UnknownCommandError(click.UsageError):
+    """Reports that `words[0]` is not a command in `table`."""
+
+    def __init__(self, words: Sequence[str], table: Mapping[str, CommandEntry], ctx: click.Context) -> None:
+        super().__init__(f"unknown command: {ctx.command_path} {words[0]}", ctx)
+        self.words = words
+        self.table = table
 
 
 class _DockerSyntaxCommand(click.Command):
@@ -51,7 +59,7 @@ class ShoalCommand(_DockerSyntaxCommand):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         extra = super().parse_args(ctx, args)
         if extra and not ctx.resilient_parsing:
-            raise click.UsageError(suggest.extra_arguments_message(ctx, self.usage, extra), ctx)
+            raise click.UsageError(_describe_extra_arguments(ctx, self.usage, extra), ctx)
         return extra
 
     def format_usage(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -93,7 +101,7 @@ class LazyCommandGroup(_DockerSyntaxCommand, click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if not name.startswith("-") and name not in self._table and not ctx.resilient_parsing:
-            raise click.UsageError(suggest.unknown_command_message(ctx.command_path, self._table, args), ctx)
+            raise UnknownCommandError(args, self._table, ctx)
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -124,3 +132,11 @@ class RootCommandGroup(LazyCommandGroup):
         formatter = ctx.make_formatter()
         super().format_help(ctx, formatter)
         return formatter.getvalue().rstrip()
+
+
+def _describe_extra_arguments(ctx: click.Context, usage: str, args: Sequence[str]) -> str:
+    path = ctx.command_path
+    if any(isinstance(parameter, click.Argument) for parameter in ctx.command.params):
+        return f"too many arguments: {' '.join(args)}. Usage: {path} {usage}"
+    filtered = any("--filter" in parameter.opts for parameter in ctx.command.params)
+    return f"`{path}` accepts no arguments: " + (f"use --filter name={args[0]}" if filtered else f"remove {args[0]!r}")

@@ -39,11 +39,18 @@ def normalize_args(args: Sequence[str], params: Sequence[click.Parameter], inter
         elif option.is_flag and not enabled[option]:
             if option.is_bool_flag:
                 normalized.disabled_flags.add(option.name)
-        elif option.is_flag or value is None:
-            normalized.args.append(text)
+        elif option.is_flag:
+            normalized.args.append(_long_name(option, text))
+        elif value is None:
+            normalized.args.append(text)  # click reports the missing value
         else:
-            normalized.args.extend([text, value])
+            normalized.args.extend([_long_name(option, text), value])
     return normalized
+
+
+def _long_name(option: click.Option, typed: str) -> str:
+    """For each short option, click first searches the long ones for a suggestion, which loads difflib."""
+    return next((name for name in (typed, *option.opts) if name.startswith("--")), typed)
 
 
 def _tokenize(args: Sequence[str], options: Mapping[str, click.Option], interspersed: bool) -> Iterator[_Token]:

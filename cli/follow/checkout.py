@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import redirect_stderr, redirect_stdout
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import TextIO
 
@@ -10,7 +11,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ForeignPlatformError
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import ComposeProject
-from cli.credentials import CredentialStore
+from cli.credentials import keep_credentials_in_memory
 from cli.follow.boundary import check_inside_checkout
 from cli.follow.events import EventWriter, LoggedStatusLines
 from cli.follow.missing_files import MissingComposeFile, describe_alternatives
@@ -25,6 +26,7 @@ from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
 from common.compose.variables import SELECTION_VARIABLES, StoredVariables, split_variable_key
 from common.protocol.checkout_job import CheckoutJob
+from common.reasons import ErrorCode
 
 
 def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None:
@@ -58,8 +60,7 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
 
 
 def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None:
-    for registry, auth in job["credentials"].items():
-        CredentialStore().save(registry, {"username": "", "password": "", **auth})
+    keep_credentials_in_memory(job["credentials"])
     stored = require_stored_variables(client, job["stack"])
     _hide_stored_values(events, stored)
 
@@ -72,15 +73,38 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     warn_about_env_files(project)
     with reporting_compose_errors(file=project.compose):
         check_inside_checkout(project, root)
-    images = plan_images(node, project, LoggedStatusLines(project.compose["services"], events), BuildFlags())
-    deploy = Deploy(node, project, images)
-    deploy.confirm()
+    lines = LoggedStatusLines(project.compose["services"], events)
+    if rebuild := job.get("rebuild"):
+        from cli.stack.build.rebuild import rebuild_on_current_bases  # importing the build client is slow
 
-    events.send({"KeepsCheckout": _can_keep_checkout(project)})
-    plan = deploy.build_and_commit({"Source": job["source"], "BuildAttempt": job["attempt"]})
+        events.send({"KeepsCheckout": _can_keep_checkout(project)})
+        events.send({"Digest": rebuild_on_current_bases(node, project, lines, rebuild["Service"], rebuild["Digest"])})
+        return
+
+    flags = BuildFlags(verifies_unchanged=job.get("verifies_builds", False))
+    images = plan_images(node, project, lines, flags)
+    deploy = Deploy(node, project, images)
+    with _listing_build_needs(project):
+        deploy.confirm()
+        events.send({"KeepsCheckout": _can_keep_checkout(project)})
+        plan = deploy.build_and_commit({"Source": job["source"], "BuildAttempt": job["attempt"]})
 
     print_plan_notes(plan)
     print(*format_deploy_plan(mask_plan_values(plan, stored.values.values())), sep="\n")
+
+
+@contextmanager
+def _listing_build_needs(project: ComposeProject) -> Iterator[None]:
+    """Complete an error about the commit's role, so that it has all that the project needs."""
+    try:
+        yield
+    except CliError as error:
+        if error.code != ErrorCode.FORBIDDEN:
+            raise
+        from cli.follow.build_needs import list_build_needs  # importing the build client is slow
+
+        reason = error.reason if isinstance(error, ApiError) else error.message
+        raise CliError("\n".join([reason, *list_build_needs(project)]), code=error.code) from None
 
 
 def _hide_stored_values(events: EventWriter, stored: StoredVariables) -> None:

@@ -7,11 +7,12 @@ from typing import Any
 import click
 
 from cli.flags.field import Decorator
-from cli.names.complete import complete_names
 
 
 def complete_argument(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Complete the name of an object whose kind is the argument's metavar."""
+    from cli.names.complete import complete_names
+
     root = ctx.find_root()
     root.forward(root.command)  # creates the session: click runs no commands during completion
     return complete_names(root.obj, param.metavar or "", incomplete)

@@ -6,7 +6,6 @@ handling here, because managers accept them as container names.
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -14,10 +13,11 @@ from typing import Any, NamedTuple
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
-from common.compose.names import STACK_LABEL
+from common.compose.labels import STACK_LABEL
 from common.compose.service_names import cluster_service_name, compose_service_key, derived_service_names
 from common.one_off import ONE_OFF_LABEL
 from common.reasons import ErrorCode
+from common.text.suggest import most_similar
 
 Service = dict[str, Any]
 SIMILARITY_CUTOFF = 0.75  # minimum similarity, from 0 to 1, for "Did you mean"
@@ -154,5 +154,5 @@ def _suggest_similar_names(client: DaemonClient, name: str) -> str:
     }
     similar = [other for other in sorted(names) if other.startswith(name) or other.endswith(f"_{name}")]
     for other in (name, f"{local_project_name()}_{name}"):
-        similar = similar or difflib.get_close_matches(other, names, n=1, cutoff=SIMILARITY_CUTOFF)
+        similar = similar or most_similar(other, names, SIMILARITY_CUTOFF)
     return f". Did you mean {' or '.join(similar[:MAX_SUGGESTIONS])}?" if similar else ""

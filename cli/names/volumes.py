@@ -9,11 +9,11 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.names.services import MAX_SUGGESTIONS, local_project_name
-from common.compose.names import STACK_LABEL
+from common.compose.labels import STACK_LABEL
 from common.project_paths import volume_key
 
 if TYPE_CHECKING:
-    from common.responses.volumes import ClusterVolumeJson
+    from common.responses.volumes import ClusterVolumeJson, SurveyedVolumeJson, VolumeSurveyJson
 
 
 def resolve_volume_name(client: DaemonClient, name: str, has_backups: Callable[[str], bool] = lambda _: False) -> str:
@@ -32,6 +32,20 @@ def resolve_volume_name(client: DaemonClient, name: str, has_backups: Callable[[
     if similar := [other for other in volumes if other.endswith(suffix)]:
         raise ApiError(404, f"no such volume: {name}. Did you mean {' or '.join(similar[:MAX_SUGGESTIONS])}?")
     return name
+
+
+def survey_volumes(client: DaemonClient, *, sizes: bool) -> VolumeSurveyJson:
+    """Return the volumes of all nodes, with what those nodes report now. A manager of the previous release queries no node."""
+    response: VolumeSurveyJson | list[SurveyedVolumeJson] = client.get(
+        f"{CLUSTER_PATH}/volumes", nodes=True, sizes=str(int(sizes))
+    )
+    return {"Volumes": response, "Unreachable": []} if isinstance(response, list) else response
+
+
+def list_standalone_containers(volume: SurveyedVolumeJson) -> list[str]:
+    """Return the standalone containers that mount the volume, such as "cache on node2"."""
+    containers = (container for container in volume.get("Containers", ()) if not container["Service"])
+    return [f"{container['Name'] or 'one'} on {container['Node']}" for container in containers]
 
 
 def fetch_cluster_volumes(client: DaemonClient) -> dict[str, ClusterVolumeJson] | None:

@@ -25,6 +25,12 @@ def check_encryption(hosts: Sequence[HostFacts], cluster: ClusterFacts, requeste
 
     command = "swarm update" if cluster.nodes else "cluster create"
     for facts in hosts:
+        if facts.lacks_ipv6 and not facts.is_in_cluster:
+            yield Finding(
+                facts.name,
+                "encryption between nodes needs IPv6 in the kernel: boot the host without ipv6.disable=1, or use "
+                f"`shoal {command} --data-path-encryption=off`",
+            )
         is_used_by_shoal = facts.is_in_cluster or facts.has_wireguard_device
         if WIREGUARD_PORT in facts.used_ports and not is_used_by_shoal:
             yield Finding(

@@ -60,6 +60,7 @@ class HostFacts:
     has_volume_pool: bool = False
     used_ports: frozenset[Port]
     has_wireguard_device: bool = False  # Shoal's own, which remains after `swarm leave` until the tasks have stopped
+    lacks_ipv6: bool = False  # in the kernel
     interface_addresses: tuple[tuple[str, str], ...]  # interface and address
     server_address: str = ""  # see RemoteHost
     dialed_addresses: tuple[str, ...] = ()
@@ -157,6 +158,7 @@ def parse_facts(name: str, output: str) -> HostFacts:
         has_volume_pool=bool(first("volume_pool")),
         used_ports=frozenset(Port(int(number, 16), protocol) for protocol, number in pairs("port")),
         has_wireguard_device=bool(first("wireguard_device")),
+        lacks_ipv6=bool(first("lacks_ipv6")),
         interface_addresses=tuple(pairs("address")),
         can_use_socket="shoal" in first("groups").split(),
         releases=frozenset(values["release"]),

@@ -155,6 +155,7 @@ class ClusterFormation:
                 ],
                 "JoinToken": self._manager.get("/swarm")["JoinTokens"]["Worker"],
                 "AdvertiseAddr": bracket_ipv6(plan.address),
+                "SkipLinkTest": True,
             }
             _enter_cluster(daemon, "/swarm/join", request)
         node_id = parse_daemon_info(daemon.get("/info")).node_id

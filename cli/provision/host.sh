@@ -50,6 +50,7 @@ facts() {
     list_ports tcp 0A
     list_ports udp 07
     ! ip link show wg-shoal >/dev/null 2>&1 || echo "wireguard_device=yes"
+    [ -d /proc/sys/net/ipv6 ] || echo "lacks_ipv6=yes"
     echo "groups=$(id -Gn "$login_user")"
     volume_facts
     shoal_facts

@@ -8,7 +8,7 @@ from cli.consent import NOTHING_CHANGED
 from cli.escape import echo, escape_control_chars
 from cli.provision.findings import Finding
 from cli.show.prompt import confirm, is_interactive
-from cli.show.table import print_wrapped_table
+from cli.show.wrapped_table import print_wrapped_table
 
 
 def show_plan(rows: Sequence[Sequence[str]], warnings: Iterable[Finding]) -> None:

@@ -59,7 +59,7 @@ class NodeData(NamedTuple):
     syncing_targets: list[str]
     moving_volumes: list[str]
     image_waits: list[ImageWaitJson]
-    platform_stops: list[str]
+    drain_stops: list[str]
 
 
 def plan_removals(
@@ -139,7 +139,7 @@ def check_node_data(
     data = fetch_node_data(manager, removal.node.id, images=images, drain=drain)
     for text in data.warnings:
         yield Finding(removal.name, text, WARNING if force else ERROR)
-    for text in data.platform_stops:
+    for text in data.drain_stops:
         yield Finding(removal.name, text, WARNING)
 
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.service.progress import current_tasks
-from common.compose.names import STACK_LABEL
+from common.compose.labels import STACK_LABEL
 from common.stored_messages import infer_reason
 
 Service = dict[str, Any]

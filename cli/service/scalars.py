@@ -102,7 +102,7 @@ options: Decorator = option_group(
     request_field_option(f"{_LIMITS}.NanoCPUs", "--limit-cpu", type=NANO_CPUS, help="CPU limit (e.g. 1.5)"),
     request_field_option(f"{_LIMITS}.MemoryBytes", "--limit-memory", type=BYTES, help="Memory limit (e.g. 512m)"),
     request_field_option(
-        f"{_LIMITS}.Pids", "--limit-pids", type=int, help="Maximum number of processes (0 for unlimited)"
+        f"{_LIMITS}.Pids", "--limit-pids", type=int, help="Maximum number of processes (-1 for unlimited)"
     ),
     request_field_option("TaskTemplate.LogDriver.Name", "--log-driver", help="Logging driver"),
     request_field_list_option(

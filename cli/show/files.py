@@ -10,8 +10,7 @@ from typing import IO, BinaryIO
 
 from cli.api.errors import CliError
 from cli.api.response import DaemonResponse
-from common.fs.textfiles import decode_text
-from common.limits import MAX_USER_FILE_SIZE
+from common.fs.textfiles import MAX_USER_FILE_SIZE, decode_text
 
 CHUNK_SIZE = 256 * 1024
 

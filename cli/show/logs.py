@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.show.log_details import parse_log_details
+from cli.show.log_search import check_context_support
 from cli.show.tasks import IdToNameResolver
 from cli.show.units import short_id
-from cli.terminal.frames import STDOUT, StdioFrameDecoder, write_frame_to_stdio
+from cli.terminal.frames import (
+    STDOUT,
+    FrameRun,
+    copy_raw_to_stdout,
+    demux_frames_to_stdio,
+    read_whole_frames,
+    write_frame_to_stdio,
+)
 
 SWARM_DETAIL_PREFIX = "com.docker.swarm."
+MAX_CACHED_SOURCES = 4096
 
 
 def stream_logs(
@@ -25,36 +35,39 @@ def stream_logs(
     tty: bool = False,
 ) -> None:
     """Print the log stream at `path` until it ends, with prefixes from `prefixer`. `tty` means that the stream is not multiplexed."""
-    output = read_log_stream(client, path, query, tty=tty)
+    chunks = read_log_stream(client, path, query)
     if prefixer is None:
-        for stream, payload in output:
-            write_frame_to_stdio(stream, payload)
+        copy = copy_raw_to_stdout if tty else demux_frames_to_stdio
+        copy(chunks)
         return
-    for stream, line in split_log_lines(output):
-        prefixed = _add_prefix(line, prefixer, details=details, timestamps=bool(query.get("timestamps")))
-        write_frame_to_stdio(stream, prefixed + b"\n")
+
+    timestamps = bool(query.get("timestamps"))
+    for stream, messages in split_log_messages(chunks, tty=tty):
+        write_frame_to_stdio(stream, _add_prefixes(messages, prefixer, details=details, timestamps=timestamps))
 
 
-def read_log_stream(
-    client: DaemonClient, path: str, query: dict[str, Any], *, tty: bool
-) -> Iterator[tuple[int, bytes]]:
-    """Yield (stream, payload) until the log ends."""
-    decoder = StdioFrameDecoder()
+def read_log_stream(client: DaemonClient, path: str, query: dict[str, Any]) -> Iterator[bytes]:
+    """Yield the body of the response as it arrives."""
     with client.stream("GET", path, query=query) as response:
-        for chunk in response.chunks():
-            yield from [(STDOUT, chunk)] if tty else decoder.feed(chunk)
+        check_context_support(query, response.headers)
+        yield from response.chunks()
 
 
-def split_log_lines(output: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
-    """Yield (stream, line) without the newline. An unterminated line follows at the end."""
-    partial_lines: dict[int, bytes] = {}
-    for stream, payload in output:
-        *lines, rest = (partial_lines.pop(stream, b"") + payload).split(b"\n")
-        for line in lines:
-            yield stream, line
-        if rest:
-            partial_lines[stream] = rest
-    yield from partial_lines.items()
+def split_log_messages(chunks: Iterable[bytes], *, tty: bool) -> Iterator[FrameRun]:
+    """Yield batches of messages, each of the form [TIMESTAMP ][DETAILS ]TEXT.
+
+    A message lacks its newline if it is a task's unterminated last line, or a part of a very long line.
+    """
+    return _split_tty_lines(chunks) if tty else read_whole_frames(chunks)
+
+
+def _split_tty_lines(chunks: Iterable[bytes]) -> Iterator[FrameRun]:
+    rest = b""
+    for chunk in chunks:
+        *lines, rest = (rest + chunk).split(b"\n")
+        yield STDOUT, [line + b"\n" for line in lines]
+    if rest:
+        yield STDOUT, [rest]
 
 
 class LogPrefixer:
@@ -66,6 +79,10 @@ class LogPrefixer:
         self._trunc = trunc
         self._task_names: dict[str, str] = {}
         self.width = 0
+        self.encoded_prefix = lru_cache(MAX_CACHED_SOURCES)(self._encode_prefix)
+
+    def _encode_prefix(self, raw_details: bytes) -> bytes:
+        return self.prefix(parse_raw_details(raw_details)).encode()
 
     def prefix(self, details: dict[str, str]) -> str:
         task = details.get(f"{SWARM_DETAIL_PREFIX}task.id", "")
@@ -76,7 +93,9 @@ class LogPrefixer:
         return f"{self.pad(text)}    | "
 
     def pad(self, text: str) -> str:
-        self.width = max(self.width, len(text))
+        if len(text) > self.width:
+            self.width = len(text)
+            self.encoded_prefix.cache_clear()
         return f"{text:<{self.width}}"
 
     def _task_name(self, details: dict[str, str], task: str) -> str:
@@ -91,14 +110,31 @@ class LogPrefixer:
         return self._task_names.get(task, "")
 
 
-def _add_prefix(line: bytes, prefixer: LogPrefixer, *, details: bool, timestamps: bool) -> bytes:
-    """Prefix a line of the form [TIMESTAMP ]DETAILS TEXT, whose details are comma-separated key=value pairs."""
-    timestamp = b""
-    if timestamps:
-        timestamp, _, line = line.partition(b" ")
-        timestamp += b" "
-    raw, _, text = line.partition(b" ")
-    parsed = parse_log_details(raw.decode(errors="replace"))
-    others = [f"{k}={v}" for k, v in parsed.items() if k and not k.startswith(SWARM_DETAIL_PREFIX)]
-    extra = f"{','.join(others)} ".encode() if details and others else b""
-    return timestamp + prefixer.prefix(parsed).encode() + extra + text
+@lru_cache(MAX_CACHED_SOURCES)
+def parse_raw_details(raw: bytes) -> dict[str, str]:
+    return parse_log_details(raw.decode(errors="replace"))
+
+
+def _add_prefixes(messages: list[bytes], prefixer: LogPrefixer, *, details: bool, timestamps: bool) -> bytes:
+    """Return one line for each message, in which a prefix replaces the details that identify the task."""
+    parts: list[bytes] = []
+    for message in messages:
+        rest = message
+        if timestamps:
+            timestamp, _, rest = message.partition(b" ")
+            parts.append(timestamp + b" ")
+        raw_details, _, text = rest.partition(b" ")
+        parts.append(prefixer.encoded_prefix(raw_details))
+        if details:
+            parts.append(_format_driver_details(raw_details))
+        parts.append(text)
+        if text[-1:] != b"\n":
+            parts.append(b"\n")
+    return b"".join(parts)
+
+
+@lru_cache(MAX_CACHED_SOURCES)
+def _format_driver_details(raw: bytes) -> bytes:
+    details = parse_raw_details(raw)
+    pairs = [f"{key}={value}" for key, value in details.items() if key and not key.startswith(SWARM_DETAIL_PREFIX)]
+    return f"{','.join(pairs)} ".encode() if pairs else b""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from cli.api.errors import ApiError, CliError, ConnectError
@@ -22,14 +22,28 @@ def print_objects(
     if summary is not None:
         for_each_name(names, lambda name: print_escaped(summary(fetch(name))), None)
         return
-    objects, errors = [], []
+    errors: list[str] = []
+    objects = _fetch_each(names, fetch, errors)
+    if form:
+        for value in list(objects):
+            print_object(value, form)
+    else:
+        print(_format_json_list(objects))
+    _raise_errors(errors)
+
+
+def _fetch_each(names: Iterable[str], fetch: Callable[[str], Any], errors: list[str]) -> Iterator[Any]:
     for name in names:
         try:
-            objects.append(fetch(name))
+            yield fetch(name)
         except ApiError as error:
             errors.append(error.message)
-    _print_all(objects, form)
-    _raise_errors(errors)
+
+
+def _format_json_list(objects: Iterable[Any]) -> str:
+    """Format each object as it arrives, which overlaps with the daemon's work on prefetched ones."""
+    items = ",\n".join(json.dumps(value, indent=4, ensure_ascii=False) for value in objects)
+    return "[\n    " + items.replace("\n", "\n    ") + "\n]" if items else "[]"
 
 
 def print_object(value: Any, form: str) -> None:
@@ -41,13 +55,6 @@ def render_object(value: Any, form: str) -> str:
     if form == "json":
         return json.dumps(value, ensure_ascii=False)
     return compile_template(form)(value)
-
-
-def _print_all(objects: list[Any], form: str) -> None:
-    if not form:
-        print(json.dumps(objects, indent=4, ensure_ascii=False))
-    for value in objects if form else ():
-        print_object(value, form)
 
 
 def for_each_name(

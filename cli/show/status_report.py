@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from common.responses.status import (
         DeployStatusJson,
         InterruptionJson,
+        MemoryKillsJson,
         ProblemJson,
         RestartsJson,
         ServiceStatusJson,
@@ -187,12 +188,18 @@ class StatusReport:
         return lines
 
     def _restart_section(self, height: int) -> list[str]:
-        """List the latest restarts first. Even without any height, one line reports that there are some."""
-        restarted = [(each, restarts) for each in self._status["Services"] if (restarts := each["Restarts"])]
-        if not restarted:
+        """List the latest restarts and kills for memory first. Even without any height, one line reports that there are some."""
+        events = []
+        for service in self._status["Services"]:
+            if restarts := service["Restarts"]:
+                events.append((restarts["LastAt"], self._restart_lines(service, restarts)))
+            if kills := service.get("MemoryKills"):
+                events.append((kills["LastAt"], self._memory_kill_lines(service, kills)))
+        if not events:
             return []
-        restarted.sort(key=lambda pair: pair[1]["LastAt"], reverse=True)
-        rows = [self._restart_lines(service, restarts) for service, restarts in restarted]
+
+        events.sort(key=lambda event: event[0], reverse=True)
+        rows = [row for _, row in events]
         lines = _fit_rows(rows, height - 1, "restarts")
         if lines[0] != rows[0][0]:  # not even the first row fits
             return ["Tasks have restarted recently: add --no-trunc to list the restarts"]
@@ -209,6 +216,15 @@ class StatusReport:
             when = age
         text = escape_control_chars(f"{name} restarted {when}: {restarts['LastError']}")
         return self._wrap_cause(text)
+
+    def _memory_kill_lines(self, service: ServiceStatusJson, kills: MemoryKillsJson) -> list[str]:
+        name = self._short_name(service["DisplayName"])
+        age = format_timestamp_age(kills["LastAt"]).lower()
+        if kills["Count"] > 1:
+            summary = f"{kills['Count']} processes killed for memory, last {age}"
+        else:
+            summary = f"a process killed for memory {age}"
+        return self._wrap_cause(escape_control_chars(f"{name} had {summary}: {kills['LastCause']}"))
 
     def _wrap_cause(self, text: str) -> list[str]:
         max_lines = self._limit(_MAX_RESTART_CAUSE_LINES)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from typing import TextIO
 
@@ -66,5 +65,6 @@ _STATE_COLORS = (
 
 
 def terminal_size() -> os.terminal_size:
-    """Return the terminal size."""
+    import shutil  # it loads the compression libraries
+
     return shutil.get_terminal_size()

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import sys
-import textwrap
 from collections.abc import Sequence
-from itertools import zip_longest
 
 from cli.show.style import colorize, should_use_color, state_color, terminal_size
 from cli.show.units import ellipsize
@@ -18,15 +16,15 @@ _STATE_HEADERS = ("STATUS", "STATE", "CURRENT STATE", "AVAILABILITY", "MANAGER S
 
 def render_table(rows: Sequence[Sequence[str]], width: int | None = None, use_color: bool = False) -> list[str]:
     """Render a table whose first row is the header. Cells are truncated to fit `width`."""
-    widths = _column_widths(rows)
+    widths = column_widths(rows)
     if width is not None:
         headers = [len(title) for title in rows[0]]
-        widths = _shrink_widths(
+        widths = shrink_widths(
             widths, width, [min(size, max(h, MIN_COLUMN_WIDTH)) for h, size in zip(headers, widths, strict=True)]
         )
         narrowest = [min(size, MIN_SHRUNK_WIDTH) for size in widths]
         if _line_width(narrowest) <= width:  # truncated headers are easier to read than wrapped lines
-            widths = _shrink_widths(widths, width, narrowest)
+            widths = shrink_widths(widths, width, narrowest)
     colored = [use_color and title in _STATE_HEADERS for title in rows[0]]
     return [_format_row(row, widths, colored if index else [False] * len(row)) for index, row in enumerate(rows)]
 
@@ -47,36 +45,15 @@ def print_table(
             print(f"    {below[index]}")
 
 
-def print_wrapped_table(rows: Sequence[Sequence[str]]) -> None:
-    """Print a table whose text must be complete, such as a plan. On a terminal, long cells continue on further lines."""
-    if sys.stdout.isatty():
-        rows = wrap_cells(rows, terminal_size().columns)
-    print_table(rows, trunc=False)
-
-
-def wrap_cells(rows: Sequence[Sequence[str]], width: int) -> list[Sequence[str]]:
-    """Split each row into as many as its cells need to fit `width`. Words are broken only as a last resort."""
-    longest_words = [[max(cell.split(), key=len, default="") for cell in row] for row in rows]
-    widths = _shrink_widths(_column_widths(rows), width, _column_widths(longest_words))
-    widths = _shrink_widths(widths, width, [MIN_SHRUNK_WIDTH] * len(widths))
-    wrappers = [textwrap.TextWrapper(max(size, 1), break_on_hyphens=False) for size in widths]
-
-    lines: list[Sequence[str]] = []
-    for row in rows:
-        cells = [wrapper.wrap(cell) for wrapper, cell in zip(wrappers, row, strict=True)]
-        lines.extend(zip_longest(*cells, fillvalue=""))
-    return lines
-
-
 def _drop_columns(rows: Sequence[Sequence[str]], width: int, headers: Sequence[str]) -> Sequence[Sequence[str]]:
     for header in headers:
-        if header in rows[0] and _line_width(_column_widths(rows)) > width:
+        if header in rows[0] and _line_width(column_widths(rows)) > width:
             index = rows[0].index(header)
             rows = [[*row[:index], *row[index + 1 :]] for row in rows]
     return rows
 
 
-def _column_widths(rows: Sequence[Sequence[str]]) -> list[int]:
+def column_widths(rows: Sequence[Sequence[str]]) -> list[int]:
     return [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
 
 
@@ -93,7 +70,7 @@ def _format_row(row: Sequence[str], widths: Sequence[int], colored: Sequence[boo
     return COLUMN_GAP.join(cells).rstrip()
 
 
-def _shrink_widths(widths: list[int], total: int, minimums: list[int]) -> list[int]:
+def shrink_widths(widths: list[int], total: int, minimums: list[int]) -> list[int]:
     """Shrink the column furthest above its minimum by one character, until the line fits or no column can shrink."""
     excess = _line_width(widths) - total
     widths = list(widths)

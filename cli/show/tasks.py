@@ -28,6 +28,10 @@ class IdToNameResolver:
         self._resolve = resolve
         self._cache: dict[tuple[str, str], str] = {}
 
+    def add_services(self, services: Sequence[Mapping[str, Any]]) -> None:
+        """Cache the names of services that the caller has already fetched."""
+        self._cache |= {("services", service["ID"]): service["Spec"]["Name"] for service in services}
+
     def service_name(self, service_id: str) -> str:
         return self._lookup("services", service_id, lambda service: service["Spec"]["Name"])
 

@@ -7,25 +7,26 @@ from contextlib import contextmanager
 from typing import Any
 
 from cli.api.errors import CliError
-from common.template import Template, TemplateError
 
 
 def expand_escapes(text: str) -> str:
     return text.replace("\\t", "\t").replace("\\n", "\n")
 
 
-@contextmanager
-def _reporting_template_errors() -> Iterator[None]:
-    try:
-        yield
-    except TemplateError as error:
-        raise CliError(error.message) from None
-
-
-@_reporting_template_errors()
 def compile_template(text: str) -> Callable[[Any], str]:
     """Compile a template into a function that renders a value. Compiling and rendering both raise CliError."""
-    return _reporting_template_errors()(Template(expand_escapes(text)).render)
+    from common.template import Template, TemplateError
+
+    @contextmanager
+    def reporting_errors() -> Iterator[None]:
+        try:
+            yield
+        except TemplateError as error:
+            raise CliError(error.message) from None
+
+    with reporting_errors():
+        template = Template(expand_escapes(text))
+    return reporting_errors()(template.render)
 
 
 class TemplateRow(Mapping[str, Any]):

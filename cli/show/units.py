@@ -56,3 +56,10 @@ def short_id(text: str, length: int = 12) -> str:
 
 def ellipsize(text: str, width: int) -> str:
     return text if len(text) <= width else text[: max(width - 1, 0)] + "…"
+
+
+def format_local_time(timestamp: float) -> str:
+    return (
+        datetime.fromtimestamp(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S %z ")
+        + time.localtime(timestamp).tm_zone
+    )

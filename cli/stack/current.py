@@ -57,11 +57,14 @@ def match_current_project(session: CliSession, missing: str) -> ServiceOrStackMa
 
 
 def load_current_project(session: CliSession, names: Sequence[str] = (), *, offline: bool = False) -> ComposeProject:
-    """Load the project, with the services `names` and their dependencies selected. `offline` omits the stored variables."""
+    """Load the project, with the services `names` and their dependencies selected. `offline` omits the stored variables.
+
+    The names can include manual jobs, so do not deploy the project as a whole.
+    """
     options = project_options_from(session, {"names": names})
     if offline:
         return load_compose_project(options)
-    loader = ProjectLoader(options)
+    loader = ProjectLoader(options).with_manual_jobs()
     return loader.with_stored(fetch_variables_for_deploy(session.client, loader.find_name())).load()
 
 

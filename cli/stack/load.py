@@ -46,6 +46,8 @@ def load_and_announce_project(
         raise
     finally:
         sys.stderr.write(warnings.getvalue())
+    if project.compose.jobs and not project.compose["services"]:
+        raise CliError("the project has nothing to deploy: start a manual job with `shoal compose run JOB`")
     _warn_about_unreadable_repository(project)
     warn_about_env_files(project)
     return project

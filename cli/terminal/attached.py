@@ -28,10 +28,10 @@ def relay_until_exit_or_detach(
     """
     detector = DetachKeyDetector(parse_detach_keys(streams.keys or DEFAULT_DETACH_KEYS))
     stdin = sys.stdin.fileno() if streams.stdin and sys.stdin and not sys.stdin.closed else None
-    pump = AttachStreamPump(connection, stdin=stdin, multiplexed=not streams.tty, on_input=detector.feed)
     if not streams.tty:
-        pump.run()
+        AttachStreamPump(connection, stdin=stdin, multiplexed=True).run()
         return False
+    pump = AttachStreamPump(connection, stdin=stdin, on_input=detector.feed)
     with forward_window_size(resize), raw_mode(stdin):
         pump.run()
     return detector.matched

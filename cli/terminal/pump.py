@@ -10,14 +10,15 @@ import socket
 import ssl
 import sys
 from collections.abc import Callable
+from io import FileIO
 
-from cli.api.connection import DaemonConnection
+from cli.api.connection import READ_SIZE, DaemonConnection
 from cli.api.errors import ConnectError
 from cli.api.socket_bridge import bridge_descriptor
 from cli.terminal.frames import StdioFrameDecoder, write_all, write_frame_to_stdio
 from cli.terminal.readiness import wait_until_ready
 
-_READ_SIZE = 64 * 1024
+_DECODE_SIZE = 64 * 1024  # malloc returns larger copies to the kernel each time, which costs page faults
 _WOULD_BLOCK_ERRORS = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 _TLS_CLOSED_ERRORS = (ssl.SSLZeroReturnError, ssl.SSLEOFError)  # raised instead of EOF once both sides have closed
 _SEND_CLOSED_ERRORS = (BrokenPipeError, ConnectionResetError, *_TLS_CLOSED_ERRORS)
@@ -45,7 +46,10 @@ class AttachStreamPump:
         self._stdout = stdout
         self._decoder = StdioFrameDecoder() if multiplexed else None
         self._on_input = on_input
-        self._outgoing = b""
+        self._outgoing = memoryview(b"")
+        # Reused, because allocating buffers of this size costs more than copying the data.
+        self._input_buffer = memoryview(bytearray(READ_SIZE))
+        self._output_buffer = memoryview(bytearray(READ_SIZE))
         self._is_outgoing_encrypted = False
 
     def run(self) -> None:
@@ -87,51 +91,67 @@ class AttachStreamPump:
 
     def _read_input(self) -> None:
         assert self._stdin is not None
+        size: int | None
         try:
-            data = os.read(self._stdin, _READ_SIZE) if isinstance(self._stdin, int) else self._stdin.recv(_READ_SIZE)
+            if isinstance(self._stdin, socket.socket):
+                size = self._stdin.recv_into(self._input_buffer)
+            else:
+                size = FileIO(self._stdin, closefd=False).readinto(self._input_buffer)
         except OSError:
-            data = b""
-        if not data:
+            size = 0
+        if size is None:  # a non-blocking input has no data after all
+            return
+        if not size:
             self._stdin = None
             self._shutdown_write()
             return
+        self._outgoing = self._input_buffer[:size]
         if self._on_input is not None:
-            self._on_input(data)
-        self._outgoing = data
+            self._on_input(bytes(self._outgoing))
 
     def _send(self) -> None:
         try:
-            is_raw = self._is_outgoing_encrypted
-            sent = os.write(self._sock.fileno(), self._outgoing) if is_raw else self._sock.send(self._outgoing)
+            while self._outgoing:  # TLS sends only one record per call
+                is_raw = self._is_outgoing_encrypted
+                sent = os.write(self._sock.fileno(), self._outgoing) if is_raw else self._sock.send(self._outgoing)
+                self._outgoing = self._outgoing[sent:]
         except _WOULD_BLOCK_ERRORS:
             return
         except _SEND_CLOSED_ERRORS:
             # The container no longer accepts input, but its remaining output must still be shown.
-            self._outgoing, self._stdin = b"", None
-            return
-        self._outgoing = self._outgoing[sent:]
+            self._outgoing = memoryview(b"")
+            self._stdin = None
 
     def _shutdown_write(self) -> None:
         try:
             if hasattr(self._sock, "unwrap"):
                 from cli.api.tls_half_close import encrypt_close_notify
 
-                self._outgoing, self._is_outgoing_encrypted = encrypt_close_notify(self._sock), True
+                self._outgoing = memoryview(encrypt_close_notify(self._sock))
+                self._is_outgoing_encrypted = True
             else:
                 self._sock.shutdown(socket.SHUT_WR)
         except OSError:
             return  # the daemon has already closed the connection
 
     def _receive(self) -> bool:
+        """Write the output that has arrived, up to one buffer. Return False at the end of the stream."""
+        size = 0
         try:
-            data = self._sock.recv(_READ_SIZE)
+            while size < READ_SIZE:  # TLS returns only one record per call
+                received = self._sock.recv_into(self._output_buffer[size:])
+                if not received:
+                    return False
+                size += received
         except _WOULD_BLOCK_ERRORS:
-            return True
+            pass
         except _TLS_CLOSED_ERRORS:
             return False
-        if data:
-            self._write_output(data)
-        return bool(data)
+        finally:
+            output = self._output_buffer[:size]
+            for start in range(0, size, _DECODE_SIZE):
+                self._write_output(bytes(output[start : start + _DECODE_SIZE]))
+        return True
 
     def _write_output(self, data: bytes) -> None:
         if self._decoder is not None:

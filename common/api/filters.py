@@ -37,6 +37,9 @@ class QueryFilters:
             {n: [key for key, on in v.items() if on] if isinstance(v, dict) else v or () for n, v in raw.items()}
         )
 
+    def __bool__(self) -> bool:
+        return any(self._values.values())
+
     def __contains__(self, name: str) -> bool:
         return bool(self._values.get(name))
 

@@ -9,7 +9,7 @@ import asyncio
 import errno
 import socket
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from http import HTTPStatus
@@ -22,16 +22,17 @@ from aiohttp import web
 
 from common.aio.bounded_reads import read_bounded
 from common.aio.timeouts import aligned_delay
+from common.api.http_connection import HttpRunner, is_anonymous
 from common.api.parse import parse_json
-from common.errors import InvalidArgument, NoSpace, ShoalError, TooLarge, Unavailable
+from common.errors import InvalidArgument, NoSpace, ShoalError, TooLarge, Unauthorized, Unavailable
 from common.limits import INT64, MAX_JSON_BODY, out_of_range_message
 from common.masking import mask_credentials
 from common.reasons import ERROR_CODE_HEADER, ERROR_FIELD_HEADER, ErrorCode
 from common.text.booleans import parse_query_bool
-from common.text.regexes import compile_log_pattern
 
 T = TypeVar("T")
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+StreamFilter = Callable[[AsyncGenerator[bytes, None]], AsyncGenerator[bytes, None]]
 BACKLOG = 4096  # all nodes of a large cluster may connect simultaneously
 MAX_LARGE_BODY = 2 << 30  # bytes; must fit the whole cluster state
 # Limits in bytes. URLs can carry filters, labels and build arguments; headers can carry credentials for many registries.
@@ -41,13 +42,16 @@ _ACCEPT_ITERATIONS = 4  # event loop iterations until an accepted connection has
 _DISCONNECT_POLL_INTERVAL = 1.0  # seconds
 _MAX_NAMES, _MAX_NAME_LENGTH = 20, 200  # how many unknown fields are reported, and characters per name
 _MAX_LOGGED_ERROR = 1000  # characters; an error may quote client input
+_ANONYMOUS_LOG_INTERVAL = 60.0  # seconds between two log lines of one kind about anonymous requests
 _UNKNOWN_FIELDS: web.RequestKey[list[str]] = web.RequestKey("ignored", list)
 _STARTED_RESPONSE: web.RequestKey[web.StreamResponse] = web.RequestKey("begun", web.StreamResponse)
 
 FORWARDED_ADDRESS: web.RequestKey[str] = web.RequestKey("forwarded_address", str)  # the client behind trusted proxies
+JSON_STREAM_FILTER: web.RequestKey[StreamFilter] = web.RequestKey("json_stream_filter")  # set by a middleware
 ERROR_COUNTS: web.AppKey[Counter[int]] = web.AppKey("refused", Counter)  # error responses by status
 _STATUS_CLIENT_CLOSED = 499  # the client disconnected before the response
 _STREAMS: web.AppKey[set[asyncio.Timeout]] = web.AppKey("streams", set)
+_NEXT_ANONYMOUS_LOG: web.AppKey[dict[str, float]] = web.AppKey("next_anonymous_log", dict)  # loop time, by event
 
 log = structlog.get_logger()
 _encode = msgspec.json.Encoder(order="sorted").encode
@@ -77,26 +81,29 @@ async def listen_unix(runner: web.BaseRunner, path: Path) -> None:
         raise
 
 
-def create_http_runner(
-    app: web.Application, runner_class: type[web.AppRunner] = web.AppRunner, **options: Any
-) -> web.AppRunner:
+def create_http_runner(app: web.Application, runner_class: type[HttpRunner] = HttpRunner, **options: Any) -> HttpRunner:
     """Create the runner for an application. `options` override the default aiohttp server options."""
     return runner_class(app, **{"access_log": None, "shutdown_timeout": 1.0, **_HEADER_LIMITS, **options})
 
 
 async def shutdown_server(runner: web.BaseRunner) -> None:
-    """Shut down a server without leaking connections that were just accepted.
+    """Shut down a server without leaking connections that were just accepted."""
+    await stop_accepting(site._server for site in runner.sites if isinstance(site._server, asyncio.Server))
+    await runner.cleanup()
+
+
+async def stop_accepting(servers: Iterable[asyncio.Server]) -> None:
+    """Accept no more connections, and wait until each accepted one has its protocol. Call this before closing a server.
 
     In Python 3.11, asyncio loses track of a connection accepted during shutdown. The client then hangs until the connection is garbage
     collected.
     """
     loop = asyncio.get_running_loop()
-    for server in (site._server for site in runner.sites):
-        for listener in server.sockets if isinstance(server, asyncio.Server) else ():
+    for server in servers:
+        for listener in server.sockets:
             loop.remove_reader(listener.fileno())
     for _ in range(_ACCEPT_ITERATIONS):
         await asyncio.sleep(0)
-    await runner.cleanup()
 
 
 def json_response(value: Any, status: int = 200) -> web.Response:
@@ -116,8 +123,10 @@ async def read_json(request: web.Request, kind: type[T]) -> T:
     if (request.content_length or 0) > MAX_JSON_BODY:
         raise TooLarge(f"request body exceeds {MAX_JSON_BODY} bytes")
     data = await request.read()
-    if data and request.content_type not in ("application/json", "application/octet-stream"):
-        raise InvalidArgument(f"unsupported Content-Type header ({request.content_type}): must be 'application/json'")
+    # aiohttp's own parser takes quadratic time for the parameters.
+    content_type = request.headers.get("Content-Type", "application/json").partition(";")[0].strip().lower()
+    if data and content_type not in ("application/json", "application/octet-stream"):
+        raise InvalidArgument(f"unsupported Content-Type header ({content_type}): must be 'application/json'")
     unknown: list[str] = []
     parse = partial(parse_json, data or b"{}", kind, unknown)
     parsed = await asyncio.to_thread(parse) if await has_large_body(request) else parse()
@@ -133,7 +142,8 @@ async def has_large_body(request: web.Request) -> bool:
 
 def record_unknown_fields(request: web.Request, names: Sequence[str]) -> None:
     request[_UNKNOWN_FIELDS] = _truncate_names(names)
-    log.warning("unknown fields ignored", method=request.method, path=request.path, fields=request[_UNKNOWN_FIELDS])
+    if _should_log(request, "unknown fields ignored"):
+        log.warning("unknown fields ignored", method=request.method, path=request.path, fields=request[_UNKNOWN_FIELDS])
 
 
 def unknown_field_warnings(request: web.Request) -> list[str]:
@@ -175,13 +185,6 @@ def required_query_int(request: web.Request, name: str) -> int:
     return value
 
 
-def query_pattern(request: web.Request, name: str) -> str:
-    """Return a log search pattern from the query, or "". Raises InvalidArgument."""
-    if pattern := request.query.get(name, ""):
-        compile_log_pattern(pattern)
-    return pattern
-
-
 def abort_request(request: web.Request, error: ShoalError) -> None:
     """Abort the connection of a request whose handler is still running. If it has not responded yet, send `error` first."""
     transport = request.transport
@@ -204,19 +207,23 @@ async def stream_response(
     status: int = 200,
     headers: Mapping[str, str] | None = None,
     must_complete: bool = False,
+    splits_lines: bool = False,
 ) -> web.StreamResponse:
     """Send a chunked response, flushing each chunk. If the client disconnects, close `chunks` and return normally.
 
     On server shutdown, the response ends cleanly. If `must_complete` is set, it is aborted instead, so that clients notice the
-    truncation.
+    truncation. With `splits_lines`, each line is a chunk of its own, for clients that parse a chunk as one document.
     """
+    if "json" in content_type and JSON_STREAM_FILTER in request:
+        chunks = request[JSON_STREAM_FILTER](chunks)
     response = create_stream_response(request, status=status, headers={"Content-Type": content_type, **(headers or {})})
     await response.prepare(request)
     try:
         with suppress(_ServerStopping):
             async with interrupt_on_disconnect(request), aclosing(chunks):
                 async for chunk in chunks:
-                    await response.write(chunk)
+                    for part in chunk.splitlines(keepends=True) if splits_lines else [chunk]:
+                        await response.write(part)
                 must_complete = False
         if must_complete and request.transport is not None:
             request.transport.abort()
@@ -303,7 +310,8 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
             return _error_response(
                 request, f"no space left on device: {error.filename or 'the data directory'}", NoSpace.status
             )
-        log.exception("request failed", path=request.path)
+        if _should_log(request, "request failed"):
+            log.exception("request failed", path=request.path)
         return _error_response(request, mask_credentials(f"internal error: {type(error).__name__}: {error}"), 500)
 
 
@@ -312,6 +320,7 @@ def create_http_application() -> web.Application:
     app = web.Application(middlewares=[error_middleware], client_max_size=MAX_JSON_BODY)
     app[_STREAMS] = set()
     app[ERROR_COUNTS] = Counter()
+    app[_NEXT_ANONYMOUS_LOG] = {}
     app.on_response_prepare.append(_record_response_start)
     app.on_response_prepare.append(_count_error)
     app.on_shutdown.append(_interrupt_streams)
@@ -347,14 +356,28 @@ def _is_disconnected(request: web.Request) -> bool:
     return request.transport is None or request.transport.is_closing()
 
 
+def _should_log(request: web.Request, event: str, status: int = 0) -> bool:
+    """Return whether to log an event. Of those that anyone can cause, each kind is logged once per interval."""
+    if not is_anonymous(request) and status != Unauthorized.status:
+        return True
+
+    now = asyncio.get_running_loop().time()
+    next_times = request.app[_NEXT_ANONYMOUS_LOG]
+    if now < next_times.get(event, now):
+        return False
+    next_times[event] = now + _ANONYMOUS_LOG_INTERVAL
+    return True
+
+
 def _error_response(
     request: web.Request, message: str, status: int, code: str = "", field: str = ""
 ) -> web.StreamResponse:
     response: web.StreamResponse | None = request.get(_STARTED_RESPONSE)
     if response is None:
-        if status < 500:
+        if status < 500 and _should_log(request, "request rejected", status):
             log.info(
                 "request rejected",
+                address=client_address(request),
                 method=request.method,
                 path=request.path,
                 status=status,

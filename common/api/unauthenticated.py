@@ -1,76 +1,68 @@
-"""Limits connections from clients without a certificate, so that they cannot exhaust the server.
+"""Serves TLS ports, which anyone who reaches them can connect to, and states the limits for clients that have not authenticated.
 
-Anyone who reaches the port can connect. Such a connection is aborted if no request arrives in time, and closed after the first
-response.
+Such a connection is aborted if no request arrives in time, and closed after the first response. Its work is rationed
+(anonymous_budget.py).
 """
 
 from __future__ import annotations
 
 import asyncio
+import resource
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from socket import socket
-from weakref import WeakSet
 
 from aiohttp import web
 
 from common.api import http
+from common.api.anonymous_budget import AnonymousConnections
+from common.api.anonymous_connection import AnonymousConnection, AnonymousListener
+from common.api.http_connection import mark_authenticated
 from common.errors import InvalidArgument, TooLarge
-from common.identity.tls import peer_from_request
 
-UNAUTHENTICATED_TIMEOUT = 10.0  # seconds
+BODY_TIMEOUT = 10.0  # seconds
 MAX_UNAUTHENTICATED_BODY = 1 << 16  # bytes
-
-_active_transports: WeakSet[asyncio.Transport] = WeakSet()  # connections that have sent a request
+MAX_UNAUTHENTICATED_HEAD = 1 << 16  # bytes of URL and headers
+MAX_TOKEN_REQUEST_HEAD = 4 << 20  # the same on the API's port, where a token arrives with filters and build arguments
+ACCEPT_BATCH = 32  # connections per iteration of the event loop
+_FILES_PER_CONNECTION = 8  # leaves most descriptors to the other ports and to the process's own work
 
 
 @asynccontextmanager
-async def serve_tls(runner: web.AppRunner, sock: socket, tls: ssl.SSLContext) -> AsyncIterator[None]:
-    """Serve `runner` over TLS during the block. Its app must use `close_if_unauthenticated` or `exempt_from_auth_timeout`."""
-    create_handler = partial(_create_handler_with_timeout, runner.server)
-    listener = await asyncio.get_running_loop().create_server(
-        create_handler, sock=sock, ssl=tls, backlog=http.BACKLOG, ssl_handshake_timeout=UNAUTHENTICATED_TIMEOUT
-    )
-    try:
+async def serve_tls(
+    runner: web.AppRunner, sock: socket, tls: ssl.SSLContext, max_head_size: int = MAX_UNAUTHENTICATED_HEAD
+) -> AsyncIterator[None]:
+    """Serve `runner` over TLS during the block. An app that accepts other credentials than certificates needs `admit_request`."""
+    listener = _create_listener(runner, tls, max_head_size)
+    create_connection = partial(AnonymousConnection, listener)
+    server = await asyncio.get_running_loop().create_server(create_connection, sock=sock, backlog=ACCEPT_BATCH)
+    async with AsyncExitStack() as cleanup:
+        cleanup.callback(listener.connections.abort_all)  # the runner knows only those that finished their handshake
+        cleanup.callback(server.close)
+        cleanup.push_async_callback(http.stop_accepting, [server])
+        sock.listen(http.BACKLOG)  # asyncio has one setting for both the batch and the kernel's queue
         yield
-    finally:
-        listener.close()
 
 
 async def serve_tls_connection(runner: web.AppRunner, sock: socket, tls: ssl.SSLContext) -> None:
-    """Like `serve_tls`, but for one connected socket. It returns after the handshake, or closes the socket and raises OSError."""
-    create_handler = partial(_create_handler_with_timeout, runner.server)
-    await asyncio.get_running_loop().connect_accepted_socket(
-        create_handler, sock, ssl=tls, ssl_handshake_timeout=UNAUTHENTICATED_TIMEOUT
-    )
+    """Like `serve_tls`, but start serving one connected socket. The caller limits the number of connections."""
+    create_connection = partial(AnonymousConnection, _create_listener(runner, tls, MAX_UNAUTHENTICATED_HEAD))
+    await asyncio.get_running_loop().connect_accepted_socket(create_connection, sock)
 
 
-def _create_handler_with_timeout(server: web.Server | None) -> web.RequestHandler:
-    assert server is not None
-    loop = asyncio.get_running_loop()
-    handler = server()
-    loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, handler, loop.time() + 2 * UNAUTHENTICATED_TIMEOUT)
-    return handler
+def _create_listener(runner: web.AppRunner, tls: ssl.SSLContext, max_head_size: int) -> AnonymousListener:
+    assert runner.server is not None
+    files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    connections = AnonymousConnections(min(http.BACKLOG, files // _FILES_PER_CONNECTION))
+    return AnonymousListener(runner.server, tls, connections, max_head_size)
 
 
 @web.middleware
-async def close_if_unauthenticated(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Close the connection after the response, including an error, if the client has no certificate."""
-    if request.transport is None or peer_from_request(request) is not None:
-        return await handler(request)
-    _active_transports.add(request.transport)
-    response = await http.error_middleware(request, handler)
-    response.force_close()
-    return response
-
-
-@web.middleware
-async def exempt_from_auth_timeout(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Exempt the connection from the timeout. Install this right after a middleware that checks non-certificate credentials."""
-    if request.transport is not None:
-        _active_transports.add(request.transport)
+async def admit_request(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+    """Lift the limits for anonymous clients. Install this right after the middleware that checks credentials."""
+    mark_authenticated(request)
     return await handler(request)
 
 
@@ -83,21 +75,7 @@ def check_body_size(request: web.Request) -> None:
 async def read_body_with_timeout(request: web.Request) -> None:
     """Read the body of an unauthenticated request. Raises InvalidArgument on timeout."""
     try:
-        async with asyncio.timeout(UNAUTHENTICATED_TIMEOUT):
+        async with asyncio.timeout(BODY_TIMEOUT):
             await request.read()
     except TimeoutError:
-        raise InvalidArgument(
-            f"timed out reading the request body after {UNAUTHENTICATED_TIMEOUT:.0f} seconds"
-        ) from None
-
-
-def _abort_if_idle(connection: web.RequestHandler, deadline: float) -> None:
-    """Abort an idle unauthenticated connection. Until the handshake's `deadline`, it may not have a transport yet."""
-    transport, loop = connection.transport, asyncio.get_running_loop()
-    if transport is None and loop.time() < deadline:
-        loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, connection, deadline)
-    if transport is None or transport.is_closing() or transport in _active_transports:
-        return
-    session = transport.get_extra_info("ssl_object")
-    if session is None or not session.getpeercert():
-        transport.abort()
+        raise InvalidArgument(f"timed out reading the request body after {BODY_TIMEOUT:.0f} seconds") from None

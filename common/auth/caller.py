@@ -20,7 +20,7 @@ class Caller(msgspec.Struct, frozen=True, gc=False):
 
     `name` is a cluster user, a client certificate's name or a local user; it is empty for the daemon's own requests. `stacks` are
     the stacks that the role is confined to, and `preview_groups` are those of them that name a preview group.
-    `address` is empty for a UNIX socket.
+    `address` is empty for a UNIX socket. `is_repository` marks the confined commits of a followed stack, which act for no user.
     """
 
     name: str = ""
@@ -28,6 +28,7 @@ class Caller(msgspec.Struct, frozen=True, gc=False):
     stacks: tuple[str, ...] = ()
     address: str = ""
     preview_groups: tuple[str, ...] = ()
+    is_repository: bool = False
 
     def has_stack(self, name: str) -> bool:
         """Return whether the name is in `stacks`, or is an existing or future preview of one of the `preview_groups`."""

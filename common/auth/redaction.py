@@ -1,24 +1,21 @@
-"""Redacts potentially secret values from all responses to the view role. Names of variables and options are kept.
+"""Redacts the fields that can hold secrets, whatever their values are. Names of variables and options are kept.
 
 Fields declare what is masked (common/model/policy.py). A declaration applies to its JSON key at any depth and in any spelling, so it
 also covers the same setting in a container, an image or a compose project. In driver options and compose projects, users choose the
-keys, so only the values of allowlisted keys are shown. command_redaction.py masks the values of variables inside commands.
+keys, so only the values of allowlisted keys are shown.
+
+common/api/response_masking.py applies this to all responses to the view role.
 """
 
 from __future__ import annotations
 
-import asyncio
 import re
-from collections.abc import AsyncGenerator, Iterator
-from contextlib import aclosing
+from collections.abc import Iterator
 from functools import cache
 from typing import Any
 
 import msgspec
-from aiohttp import web
 
-from common.auth.caller import VIEW, Caller
-from common.auth.command_redaction import CommandRedactor, ValueReader, ValuesByStack, may_show_command
 from common.masking import MASK, mask_credentials, mask_url_query
 from common.model import ConfigSpec, NodeDescription, ServiceSpec, VolumePlacementSpec
 from common.model.container import HostConfig
@@ -28,7 +25,6 @@ from common.notation.renamed import ROUTE_KEYS
 from common.notation.web import ROUTE_SETTINGS, WEB_LABEL
 
 _ROOT_TYPES = (ServiceSpec, VolumePlacementSpec, ConfigSpec, HostConfig, NodeDescription, WebConfig)
-_MAX_INLINE_SIZE = 1 << 18  # bytes; larger responses are redacted off the event loop
 _CREDENTIAL_KEYS = re.compile(r"data|.*(passw|token|credential).*", re.IGNORECASE)  # for keys that no field declares
 _TRAEFIK_MIDDLEWARE_LABEL = re.compile(r"traefik\.\w+\.middlewares\.", re.IGNORECASE)  # these hold users and headers
 _SAFE_OPTIONS = re.compile(
@@ -41,50 +37,12 @@ domainname driver driver_opts enable_ipv4 enable_ipv6 entrypoint environment exp
 group_add healthcheck hostname image init internal ipam ipc isolation labels links logging mac_address mem_limit mem_reservation
 mem_swappiness memswap_limit name network_mode networks oom_kill_disable oom_score_adj pid pids_limit platform ports post_start
 pre_start pre_stop privileged profiles pull_policy read_only restart runtime scale secrets security_opt shm_size stdin_open
-stop_grace_period stop_signal storage_opt sysctls template_driver tmpfs tty ulimits user userns_mode uts volumes volumes_from
-working_dir
+stop_grace_period stop_signal storage_opt sysctls template_driver tmpfs tty ulimits umask user userns_mode uts volumes
+volumes_from working_dir
 """
 _SAFE_COMPOSE_KEYS = frozenset(_SAFE_COMPOSE_KEY_LIST.split())  # in the objects of a compose project
 # Matches a step in an image's history that sets variables.
 _HISTORY_VARIABLES = re.compile(r"(\b(?:ENV|ARG)\s+[^\s=]+|\|\d+ [^\s=]+)[\s=].*", re.DOTALL)
-_decode, _encode = msgspec.json.decode, msgspec.json.encode
-
-
-async def redact_response(response: web.StreamResponse, caller: Caller, read_values: ValueReader) -> web.StreamResponse:
-    if caller.role != VIEW or not isinstance(response, web.Response) or response.content_type != "application/json":
-        return response
-    if body := response.body:
-        assert isinstance(body, bytes)
-        values = await read_values() if may_show_command(body) else {}
-        if values or len(body) > _MAX_INLINE_SIZE:
-            response.body = await asyncio.to_thread(_redact_json, body, values)
-        else:
-            response.body = _redact_json(body, values)
-    return response
-
-
-async def redact_json_lines(
-    chunks: AsyncGenerator[bytes, None], read_values: ValueReader
-) -> AsyncGenerator[bytes, None]:
-    """Redact a stream for the view role. Each line must end at the end of a chunk."""
-    parts = []
-    async with aclosing(chunks):
-        async for chunk in chunks:
-            parts.append(chunk)
-            if not chunk.endswith(b"\n"):
-                continue
-            line = b"".join(parts)
-            parts.clear()
-            if may_show_command(line):
-                line = await asyncio.to_thread(_redact_json, line, await read_values()) + b"\n"
-            yield line
-
-
-def _redact_json(body: bytes, values: ValuesByStack) -> bytes:
-    document = _decode(body)
-    if values:
-        document = CommandRedactor(values).redact(document)
-    return _encode(without_secrets(document))
 
 
 def without_secrets(value: Any) -> Any:
@@ -104,6 +62,8 @@ def _redact_field(name: str, value: Any) -> Any:
             return {section: _redact_compose_section(objects) for section, objects in value.items()}
         case "LogConfig", {"Config": dict(options)}:
             return {**value, "Config": _redact_options(options)}
+        case "Attributes", dict():  # an event's include the labels of its object
+            return _redact_labels(value)
         case "annotations", dict():  # of an image's manifest, not of a container
             return without_secrets(value)
         case "CreatedBy" | "Description", str():
@@ -131,7 +91,7 @@ def _apply_declared_mask(name: str, value: Any) -> Any:
         case Mask.URL_QUERY, str():
             return mask_url_query(value)
         case Mask.LABELS, dict():
-            return redact_labels(value)
+            return _redact_labels(value)
         case Mask.LABELS, list():
             return [
                 _mask_after("=", item) if _is_secret_label(str(item).partition("=")[0]) else without_secrets(item)
@@ -160,7 +120,7 @@ def _find_masks(kind: type[msgspec.Struct]) -> Iterator[tuple[str, Mask]]:
             yield from _find_masks(field.struct)
 
 
-def redact_labels(labels: dict[str, Any]) -> dict[str, Any]:
+def _redact_labels(labels: dict[str, Any]) -> dict[str, Any]:
     return {label: MASK if _is_secret_label(label) else _redact_field(label, text) for label, text in labels.items()}
 
 

@@ -30,7 +30,7 @@ imports from Docker Compose   -       -       -    -    /shoal/v1/imports /shoal
 placement of volumes          see     -       see  -    /shoal/v1/cluster/volumes
 pins of tasks                 see     -       see  -    /shoal/v1/cluster/pins
 stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /shoal/v1/stacks /shoal/v1/cluster/logs /dashboard/project
-variables of stacks           change  -       see  -    /shoal/v1/cluster/stacks/{name}/variables
+variables of stacks           change  -       see  -    /shoal/v1/cluster/stacks/{name}/variables /shoal/v1/cluster/undeployed-variables
 previews                      change  -       see  -    /shoal/v1/cluster/previews
 preview groups                see     -       see  -    /shoal/v1/cluster/preview-groups
 references to resources       see     -       see  -    /shoal/v1/cluster/references
@@ -48,7 +48,8 @@ the swarm                     -       -       -    -    /swarm /shoal/v1/store-c
 audit log and cluster backup  -       -       -    -    /shoal/v1/cluster/audit /shoal/v1/cluster/backup
 cluster state                 -       -       -    -    /shoal/v1/cluster/migrate /shoal/v1/cluster/restore /shoal/v1/cluster/store
 disaster recovery             -       -       -    -    /shoal/v1/cluster/recover
-node administration           -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/file-stamp /shoal/v1/usage
+node administration           -       -       -    -    /shoal/v1/address /shoal/v1/file-stamp /shoal/v1/usage
+repairs of nodes              -       -       -    -    /shoal/v1/doctor /shoal/v1/repair
 directory lookups on nodes    -       -       -    -    /shoal/v1/directories
 image lookups between nodes   -       -       -    -    /shoal/v1/image-presence
 data held by a node           -       -       -    -    /shoal/v1/cluster/node-data /shoal/v1/node-data
@@ -57,6 +58,7 @@ remote access                 -       -       -    -    /shoal/v1/cluster/api
 the dashboard's domain        see     see     see  -    /shoal/v1/cluster/dashboard
 data path encryption          -       -       -    -    /shoal/v1/cluster/encryption
 task rebalancing              -       -       -    -    /shoal/v1/cluster/balance
+checks for outdated images    -       -       -    -    /shoal/v1/cluster/image-check /shoal/v1/tag-lookup
 registry credentials          -       -       -    -    /shoal/v1/cluster/accounts
 notification receivers        -       -       -    -    /shoal/v1/cluster/receivers
 """

@@ -29,6 +29,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/project": "plan stacks",
     "/recover": "recover the cluster",
     "/imports": "import Docker Compose projects",
+    "/repair": "repair the nodes",
     "/repository": "deploy from repositories",
     "/restores": "restore volumes",
     "/restore": "restore the cluster",
@@ -51,6 +52,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/store": "inspect the cluster store",
     "/swarm/unlockkey": "view the unlock key",
     "/system/df": "view disk usage",
+    "/undeployed-variables": "list variables",
     "/volumes/backup": "back up volumes",
     "/volumes/check-files": "compare project files with volumes",
     "/volumes/check": "check volume backups",
@@ -60,6 +62,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/volumes/snapshots": "list volume backups",
     "/volumes/targets": "manage backup targets",
     "/watch": "watch cluster changes",
+    "/web/check": "check web routes",
 }
 _LABELS_BY_SEGMENT = {  # for final segments that are not a suitable verb
     "absence": "check whether nodes can be stopped",
@@ -88,6 +91,8 @@ _LABELS_BY_SEGMENT = {  # for final segments that are not a suitable verb
 
 def describe_endpoint(method: str, path: str) -> str:
     """Describe what an endpoint does. `path` is a route pattern such as `/services/{id}/update`."""
+    if path == "/dashboard/session":  # unlike BuildKit's /session
+        return "open the dashboard"
     prefix = next((each for each in _PREFIXES if path.startswith(each)), "")
     path = path.removeprefix(prefix)
     for start, description in _LABELS_BY_PREFIX.items():

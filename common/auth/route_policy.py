@@ -169,6 +169,8 @@ POST   /shoal/v1/cluster/dashboard                                       manager
 POST   /shoal/v1/cluster/dashboard/replace-key                           managers
 GET    /shoal/v1/cluster/encryption                                      managers
 POST   /shoal/v1/cluster/encryption                                      managers
+GET    /shoal/v1/cluster/image-check                                     managers
+POST   /shoal/v1/cluster/image-check                                     managers
 GET    /shoal/v1/cluster/balance                                         managers
 POST   /shoal/v1/cluster/balance                                         managers
 GET    /shoal/v1/cluster/backup                                          managers
@@ -209,8 +211,13 @@ POST   /shoal/v1/cluster/services/plan-start         deploy              manager
 POST   /shoal/v1/cluster/services/start              deploy              managers
 POST   /shoal/v1/cluster/services/stop               deploy              managers
 POST   /shoal/v1/cluster/services/{id}/approve       deploy              managers
+GET    /shoal/v1/cluster/services/{id}/hostnames     deploy view         managers
+POST   /shoal/v1/cluster/services/{id}/hostnames/refresh deploy          managers
 POST   /shoal/v1/cluster/services/{id}/maintenance   deploy              managers
 POST   /shoal/v1/cluster/services/{id}/synced        deploy              managers
+POST   /shoal/v1/cluster/services/{id}/rebuild       deploy              managers
+GET    /shoal/v1/cluster/services/{id}/upgrade       deploy              managers
+POST   /shoal/v1/cluster/services/{id}/upgrade       deploy              managers
 POST   /shoal/v1/cluster/services/{id}/run           deploy              managers
 POST   /shoal/v1/cluster/services/{id}/start         deploy              managers
 POST   /shoal/v1/cluster/services/{id}/stop          deploy              managers
@@ -254,9 +261,11 @@ POST   /shoal/v1/cluster/stacks/{name}/variables/apply  deploy           manager
 POST   /shoal/v1/cluster/stacks/{name}/variables/import deploy           managers
 GET    /shoal/v1/cluster/stacks/{name}/variables/values deploy           managers
 GET    /shoal/v1/cluster/store                                           managers
+GET    /shoal/v1/cluster/undeployed-variables        deploy view         managers
 GET    /shoal/v1/cluster/usage                       deploy view
 GET    /shoal/v1/cluster/usage/history               deploy view         managers
 GET    /shoal/v1/cluster/web                         deploy view         managers
+GET    /shoal/v1/cluster/web/check                   deploy view         managers
 GET    /shoal/v1/cluster/web/history                 deploy view         managers
 GET    /shoal/v1/cluster/web/ready                   deploy view         managers
 GET    /shoal/v1/cluster/web/requests                deploy view         managers
@@ -272,9 +281,10 @@ GET    /shoal/v1/cluster/users/{name}/tokens                             manager
 POST   /shoal/v1/cluster/users/{name}/tokens                             managers
 DELETE /shoal/v1/cluster/users/{name}/tokens/{id}                        managers
 POST   /shoal/v1/cluster/users/{name}/update                             managers
-GET    /shoal/v1/cluster/volumes                     deploy view         managers
+GET    /shoal/v1/cluster/volumes                     deploy view
 POST   /shoal/v1/cluster/volumes                                         managers
-DELETE /shoal/v1/cluster/volumes/{name}                                  managers
+POST   /shoal/v1/cluster/volumes/create
+DELETE /shoal/v1/cluster/volumes/{name}
 POST   /shoal/v1/cluster/volumes/{name}/ack                              managers
 POST   /shoal/v1/cluster/volumes/{name}/choose                           managers
 POST   /shoal/v1/cluster/volumes/{name}/move                             managers
@@ -311,11 +321,14 @@ POST   /shoal/v1/registry/configure
 DELETE /shoal/v1/registry/manifests
 GET    /shoal/v1/registry/tags                              view
 GET    /shoal/v1/registry/usage                             view
+POST   /shoal/v1/repair
 POST   /shoal/v1/repository
 POST   /shoal/v1/repository/deploy
 POST   /shoal/v1/stacks/{name}/files/check           deploy
 POST   /shoal/v1/stacks/{name}/files/combine         deploy
+POST   /shoal/v1/tag-lookup
 GET    /shoal/v1/usage                                                   tunnel
+GET    /shoal/v1/usage/volumes                                           tunnel
 POST   /shoal/v1/volumes/backup                                          tunnel
 POST   /shoal/v1/volumes/check                                           tunnel
 POST   /shoal/v1/volumes/check-files                                     tunnel

@@ -11,7 +11,7 @@ from common.compose.keys import check_compose_keys, require_compose_map
 from common.compose.names import LOCAL_NETWORKS, StackContext, is_external_resource
 from common.compose.sharing import shares_network
 from common.compose.unsupported import UNSUPPORTED_NETWORK_KEYS, reject_unsupported_keys
-from common.compose.values import as_int, as_labels, as_list, as_str, as_str_list, parse_compose_value
+from common.compose.values import as_bool, as_int, as_labels, as_list, as_str, as_str_list, parse_compose_value
 from common.notation.macs import parse_mac
 
 Spec = dict[str, Any]
@@ -23,6 +23,7 @@ _KEYS = (
     "gw_priority",
     "mac_address",
     "priority",
+    "use_service_name_alias",
 )
 INTERFACE_NAME_OPTION = "com.docker.network.endpoint.ifname"
 _ADDRESSES = {"ipv4_address": "IPv4Address", "ipv6_address": "IPv6Address"}
@@ -82,7 +83,11 @@ def _attachment(name: str, network: str, value: Any, names: StackContext, where:
     reject_unsupported_keys(options, UNSUPPORTED_NETWORK_KEYS, path)
     target = names.resolve_name("networks", network, where)
     attachment: Spec = {"Target": target, "Aliases": as_str_list(options.get("aliases"), f"{path}.aliases")}
-    if target not in LOCAL_NETWORKS:
+    uses_name = options.get("use_service_name_alias")
+    if uses_name is not None and not as_bool(uses_name, f"{path}.use_service_name_alias"):
+        if name not in attachment["Aliases"]:
+            attachment["OmitsServiceName"] = True
+    elif target not in LOCAL_NETWORKS:
         attachment["Aliases"].append(name)
     driver = as_labels(options.get("driver_opts"), f"{path}.driver_opts")
     if interface := as_str(options.get("interface_name"), f"{path}.interface_name"):

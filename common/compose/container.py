@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.errors import ComposeError
 from common.compose.extensions import KEYS as EXTENSION_KEYS
 from common.compose.extensions import translate_extensions
 from common.compose.keys import check_compose_keys
 from common.compose.mounts import translate_mounts
 from common.compose.names import StackContext
+from common.compose.service_names import is_pre_start_job
 from common.compose.sharing import translate_shared_namespaces, translate_volumes_from
+from common.compose.ulimits import translate_ulimits
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -23,12 +24,14 @@ from common.compose.values import (
     as_labels,
     as_str,
     as_str_list,
+    as_umask,
     parse_compose_value,
     parse_each,
     translate_keys_to_api_fields,
 )
 from common.notation.policies import normalize_capabilities
 from common.notation.service import parse_service_extra_host
+from common.notation.web import WEB_LABEL
 
 Spec = dict[str, Any]
 _SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
@@ -44,6 +47,7 @@ _SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "isolation": ("Isolation", as_str),
     "group_add": ("Groups", as_str_list),
     "oom_score_adj": ("OomScoreAdj", as_int),
+    "umask": ("Umask", as_umask),
     "entrypoint": ("Command", as_command),
     "command": ("Args", as_command),
 }
@@ -73,7 +77,7 @@ def translate_container_spec(service: Spec, names: StackContext, where: str) -> 
     """Build the ContainerSpec. Secrets and configs are referenced by name, without IDs. Raises ComposeError."""
     spec: Spec = {
         "Image": as_str(service.get("image"), f"{where}.image"),
-        "Labels": {**as_labels(service.get("labels"), f"{where}.labels"), **names.labels},
+        "Labels": {**_labels(service, where), **names.labels},
         **translate_keys_to_api_fields(service, _SIMPLE_FIELDS, where),
     }
     optional = {
@@ -89,12 +93,20 @@ def translate_container_spec(service: Spec, names: StackContext, where: str) -> 
         "Secrets": _file_references(service, "Secret", names, where),
         "Configs": _file_references(service, "Config", names, where),
         "Sysctls": as_labels(service.get("sysctls"), f"{where}.sysctls"),
-        "Ulimits": _ulimits(service.get("ulimits"), f"{where}.ulimits"),
+        "Ulimits": translate_ulimits(service.get("ulimits"), f"{where}.ulimits"),
         **_capabilities(service, where),
         **translate_extensions(service, where),
         **translate_shared_namespaces(service, names, where),
     }
     return spec | {name: value for name, value in optional.items() if value}
+
+
+def _labels(service: Spec, where: str) -> dict[str, str]:
+    """A hook inherits its service's labels, including those from files, but must not claim its routes."""
+    labels = as_labels(service.get("labels"), f"{where}.labels")
+    if not is_pre_start_job(where.removeprefix("services.")):
+        return labels
+    return {name: text for name, text in labels.items() if not name.lower().startswith(("traefik.", WEB_LABEL))}
 
 
 def _environment(value: Any, where: str) -> list[str]:
@@ -146,16 +158,3 @@ def _file_reference(value: Any, kind: str, names: StackContext, where: str) -> S
             "Mode": 0o444 if entry.get("mode") is None else as_file_mode(entry["mode"], f"{where}.mode"),
         },
     }
-
-
-def _ulimits(value: Any, where: str) -> list[Spec]:
-    if not isinstance(value or {}, dict):
-        raise ComposeError(where, "must be a mapping, such as nofile: 1024")
-    return [_ulimit(name, limit, f"{where}.{name}") for name, limit in sorted((value or {}).items())]
-
-
-def _ulimit(name: str, value: Any, where: str) -> Spec:
-    if not isinstance(value, dict):
-        return {"Name": name, "Soft": as_int(value, where), "Hard": as_int(value, where)}
-    entry = check_compose_keys(value, ("soft", "hard"), where)
-    return {"Name": name, "Soft": as_int(entry.get("soft", 0), where), "Hard": as_int(entry.get("hard", 0), where)}

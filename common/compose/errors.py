@@ -44,7 +44,7 @@ def translate_collecting_errors(
                 break
             errors.append(error)
             entry = copy.deepcopy(entry, {id(REMOVED_ITEM): REMOVED_ITEM})
-            if not _is_subpath(error.where, where) or not _remove_at(entry, error.where.removeprefix(where)):
+            if not is_subpath(error.where, where) or not _remove_at(entry, error.where.removeprefix(where)):
                 break
         else:
             return (None if errors else result), errors
@@ -53,10 +53,10 @@ def translate_collecting_errors(
 
 def _is_caused_by(error: ComposeError, other: ComposeError) -> bool:
     """Return whether `error` occurs only because the key of `other` was removed or misspelled."""
-    return _is_subpath(other.where, error.where) or error.where == other.instead
+    return is_subpath(other.where, error.where) or error.where == other.instead
 
 
-def _is_subpath(path: str, outer: str) -> bool:
+def is_subpath(path: str, outer: str) -> bool:
     return path == outer or path.startswith((f"{outer}.", f"{outer}["))
 
 

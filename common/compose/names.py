@@ -8,6 +8,7 @@ from typing import Any
 
 from common.compose.dependency_graph import DependencyGraph
 from common.compose.errors import ComposeError
+from common.compose.labels import STACK_LABEL as STACK_LABEL
 from common.compose.values import as_bool
 from common.errors import InvalidArgument
 from common.text.suggest import did_you_mean
@@ -23,13 +24,13 @@ OWNER_VERSIONS_LABEL = "shoal.volumes-from"  # on a container: SERVICE_ID.VERSIO
 READY_TIMEOUT_LABEL = "shoal.ready-timeout"  # on a service: the seconds that a new task has to become ready
 NO_AUTOMATIC_ROUTE_LABEL = "shoal.no-automatic-route"  # on a service with `web: false`
 EXPOSE_LABEL = "shoal.expose"  # on a service: the TCP port for routes that name none, instead of the image's
+HOOK_INHERITS_LABEL = "shoal.hook-inherits"  # on the job of a `pre_start` hook: the keys that its failure names
 EXTENSION_KEY = "x-shoal"
 PINNED_NODE_KEY = "x-shoal-place"  # {"id": node the service is pinned to, "reason": explanation}
 # Normalization adds this to EXTENSION_KEY. It has no effect, but without it an unchanged project would differ from its revision.
 SHARED_NETWORK_KEY = "requires_development_node"
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
 LOCAL_NETWORKS = ("bridge", "host", "none")  # networks that exist separately on every node
-STACK_LABEL = "com.docker.stack.namespace"
 SERVICE_ID_LABEL = "com.docker.swarm.service.id"  # on the container of a task
 IMAGE_LABEL = "com.docker.stack.image"  # the image as written in the file; the deployed spec has its digest
 Sections = Mapping[str, Mapping[str, dict[str, Any]]]

@@ -282,7 +282,8 @@ def _pin(pin: Any) -> Spec:
     """Translate the pin that normalization adds to keep a service on the node with its bind-mounted directories."""
     if not isinstance(pin, dict):
         return {}
-    return {"Pinned": {"NodeID": pin["id"], "Reason": pin["reason"]}}
+    optional = {"Optional": True} if pin.get("optional") else {}
+    return {"Pinned": {"NodeID": pin["id"], "Reason": pin["reason"], **optional}}
 
 
 def _placement(value: Any, platform: Any, where: str) -> Spec:

@@ -6,11 +6,10 @@ service gets a derived name, and keeps its key in a label.
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections.abc import Mapping
 
-from common.compose.names import STACK_LABEL
+from common.compose.labels import STACK_LABEL
 from common.one_off import ONE_OFF_LABEL
 
 CONTAINER_NUMBER_LABEL = "com.docker.compose.container-number"
@@ -29,6 +28,8 @@ def cluster_service_name(stack: str, key: str) -> str:
     is_valid = len(name) <= MAX_SERVICE_NAME_LENGTH and "." not in key and name[-1].isalnum()
     if is_valid or not _COMPOSE_KEY.fullmatch(key):
         return name
+
+    import hashlib  # few keys need it, and it initializes OpenSSL
 
     suffix = "-" + hashlib.sha256(key.encode()).hexdigest()[:_HASH_LENGTH]
     readable_length = MAX_SERVICE_NAME_LENGTH - len(f"{stack}_{suffix}")

@@ -21,6 +21,12 @@ UNSUPPORTED_SERVICE_KEYS: Mapping[str, str] = {
     "volumes_from": "other services may run on different nodes; list the volumes in both services",
 }
 UNSUPPORTED_TOP_KEYS: Mapping[str, str] = {"models": UNSUPPORTED_SERVICE_KEYS["models"]}
+UNSUPPORTED_BUILD_KEYS: Mapping[str, str] = {
+    **dict.fromkeys(
+        ("entitlements", "privileged"), "build steps get no extra privileges, and `network` needs no entitlement"
+    ),
+    "isolation": _WINDOWS,
+}
 UNSUPPORTED_NETWORK_KEYS: Mapping[str, str] = {
     "link_local_ips": "cluster networks have no link-local addresses; use ipv4_address or ipv6_address",
 }

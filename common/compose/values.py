@@ -14,7 +14,7 @@ from math import isfinite
 from typing import Any, TypeVar
 
 from common.compose.errors import REMOVED_ITEM, ComposeError
-from common.compose.scalars import format_yaml_scalar
+from common.compose.scalars import format_yaml_scalar, resolve_yaml_scalar
 from common.limits import INT64, UINT32, UINT64, out_of_range_message
 from common.notation.fields import parse_int_field
 from common.notation.units import parse_bytes, parse_cpus, parse_duration
@@ -72,6 +72,14 @@ def as_file_mode(value: Any, where: str) -> int:
         else parse_compose_value(lambda text: parse_int_field("mode", text, 8), value, where)
     )
     return _check_range(mode, where, UINT32)
+
+
+def as_umask(value: Any, where: str) -> int:
+    """Parse a mask as YAML reads a number, even if it is quoted: only a leading 0 makes it octal."""
+    mask = resolve_yaml_scalar(as_str(value, where))
+    if type(mask) is not int:
+        raise ComposeError(where, f"must be an octal number such as 027, not {value!r}")
+    return _check_range(mask, where, UINT32)
 
 
 def _check_range(number: int, where: str, allowed: range) -> int:

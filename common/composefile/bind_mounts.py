@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import Any
 
@@ -9,6 +10,7 @@ from common.compose.keys import require_compose_map
 from common.compose.mount_syntax import expand_short_mount_syntax
 from common.compose.values import as_labels, as_list, as_str
 from common.composefile.load import MergedComposeFiles
+from common.specs.bind_mounts import can_hold_data
 
 Entry = dict[str, Any]
 
@@ -32,6 +34,34 @@ def resolve_volumes(compose: MergedComposeFiles) -> dict[str, Entry]:
 def first_relative_bind_source(name: str, compose: MergedComposeFiles) -> str:
     """Return the first directory that the service mounts by a relative or `~` path, or an empty string."""
     return next((source for source in _host_directories(name, compose) if source and not source.startswith("/")), "")
+
+
+def may_have_files_elsewhere(name: str, compose: MergedComposeFiles) -> bool:
+    """Return whether the service mounts an absolute host path, and none of its mounts has files on this machine.
+
+    A global service is exempt, because it has separate files on each node.
+    """
+    deploy = require_compose_map(compose["services"][name].get("deploy"), f"services.{name}.deploy")
+    if not compose.compose_mode or deploy.get("mode") in ("global", "global-job"):
+        return False
+
+    sources = [*filter(None, _host_directories(name, compose))]
+    relative = [compose.resolve_path(source) for source in sources if not source.startswith("/")]
+    absolute = [compose.resolve_mount_source(source) for source in sources if source.startswith("/")]
+    data_paths = [*filter(can_hold_data, absolute)]
+    if not data_paths or not all(map(can_hold_data, relative)):
+        return False
+    return not any(map(_has_files, (*relative, *data_paths)))
+
+
+def _has_files(path: str) -> bool:
+    try:
+        with os.scandir(path) as entries:
+            return any(entries)
+    except FileNotFoundError:
+        return False
+    except OSError:  # it is a file, or is unreadable
+        return True
 
 
 def project_bind_sources(name: str, compose: MergedComposeFiles) -> list[str]:

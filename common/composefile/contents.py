@@ -12,7 +12,7 @@ from common.compose.names import EXTENSION_KEY, is_external_resource
 from common.compose.values import as_list, as_str
 from common.composefile.load import MergedComposeFiles
 from common.composefile.reader import read_limited_bytes
-from common.limits import MAX_USER_FILE_SIZE
+from common.fs.textfiles import MAX_USER_FILE_SIZE
 
 Contents = dict[str, dict[str, bytes]]  # "secrets" or "configs" → name → data
 SECTIONS = ("secrets", "configs")

@@ -15,6 +15,7 @@ from common.text.suggest import is_near_miss
 # Maps a path to the `x-` keys that Shoal reads there. `*` stands for the name of an object.
 _SUPPORTED_KEYS = {
     "services.*": (EXTENSION_KEY,),
+    "jobs.*": (EXTENSION_KEY,),
     "volumes.*": (EXTENSION_KEY,),
     "services.*.deploy": ("x-autoscale",),
     "services.*.deploy.update_config": ("x-canary", "x-promote_after"),
@@ -33,10 +34,11 @@ class IgnoredKey(NamedTuple):
 
 def find_ignored_keys(content: Mapping[str, Any]) -> Iterator[IgnoredKey]:
     """Yield the ignored keys of merged compose files."""
-    outer = {"": content, **{f"{section}.": content.get(section) or {} for section in SECTIONS}}
+    sections = (*SECTIONS, "jobs")
+    outer = {"": content, **{f"{section}.": content.get(section) or {} for section in sections}}
     objects = {
         (section, name): entry
-        for section in SECTIONS
+        for section in sections
         for name, entry in outer[f"{section}."].items()
         if isinstance(entry, dict) and not name.startswith("x-")
     }
@@ -44,7 +46,7 @@ def find_ignored_keys(content: Mapping[str, Any]) -> Iterator[IgnoredKey]:
         for key in filter(_resembles_extension_key, entries):
             if not _is_reused(entries[key], [entry.get(EXTENSION_KEY) for entry in objects.values()]):
                 yield from _explain_outer_key(f"{prefix}{key}", entries[key])
-    mounted = {source for (section, _), entry in objects.items() if section == "services" for source in _sources(entry)}
+    mounted = {source for entry in objects.values() for source in _sources(entry)}
     for (section, name), entry in objects.items():
         yield from _scan(entry, f"{section}.{name}", f"{section}.*")
         if section == "volumes" and entry.get(EXTENSION_KEY) and name not in mounted:
@@ -116,5 +118,6 @@ def _find_option_parent(option: str) -> str:
 
 def _placement_hint(key: str) -> str:
     """Return where `key` is supported, or "" if it is supported nowhere."""
-    parents = " or ".join(pattern.replace("*", "NAME") for pattern, keys in _SUPPORTED_KEYS.items() if key in keys)
+    patterns = (pattern for pattern, keys in _SUPPORTED_KEYS.items() if key in keys and pattern != "jobs.*")
+    parents = " or ".join(pattern.replace("*", "NAME") for pattern in patterns)
     return parents and f"{key} belongs directly under {parents}"

@@ -22,6 +22,7 @@ from common.limits import MAX_COMPOSE_DEPTH
 from common.text.suggest import did_you_mean
 
 _MAX_EXTENDS_CHAIN = 500  # keeps recursion within Python's stack
+_CONTAINER_SECTIONS = ("services", "jobs")  # an entry extends one of its own section
 Content = dict[str, Any]
 DocumentReader = Callable[[str, Mapping[str, str]], list[Content]]  # returns a file's interpolated documents
 
@@ -54,13 +55,14 @@ class IncludeResolver:
 
     def resolve(self, content: Content) -> Content:
         """Return the document with `extends` and `include` resolved. Raises ComposeError, and any error from reading a file."""
-        services = content.get("services")
-        if isinstance(services, dict):
-            cache: Content = {}
-            resolved = {
-                name: self._resolve_extends(name, service, services, cache) for name, service in services.items()
-            }
-            content = {**content, "services": resolved}
+        for section in _CONTAINER_SECTIONS:
+            entries = content.get(section)
+            if isinstance(entries, dict):
+                cache: Content = {}
+                resolved = {
+                    name: self._resolve_extends(section, name, entry, entries, cache) for name, entry in entries.items()
+                }
+                content = {**content, section: resolved}
         included: Content = {}
         for index, entry in enumerate(as_list(content.get("include"), "include")):
             included = _merge_include(included, self._load_include(entry, f"include[{index}]"), f"include[{index}]")
@@ -119,44 +121,44 @@ class IncludeResolver:
                     self.contents[f"{section}.{name}"] = env[variable]
 
     def _resolve_extends(
-        self, name: str, service: Any, services: Content, cache: Content, chain: tuple[str, ...] = ()
+        self, section: str, name: str, service: Any, services: Content, cache: Content, chain: tuple[str, ...] = ()
     ) -> Any:
         """Merge a service over the one it extends. `chain` holds the services of this document visited so far."""
         if not isinstance(service, dict) or service.get("extends") is None:
             return service
         if name in cache:
             return cache[name]
-        where = f"services.{name}.extends"
+        where = f"{section}.{name}.extends"
         extends = service["extends"]
         extends = check_compose_keys(
             extends if isinstance(extends, dict) else {"service": extends}, ("service", "file"), where
         )
         base_name = as_str(extends.get("service"), f"{where}.service")
         if extends.get("file") is not None:
-            base = self._load_base_service(base_name, as_str(extends["file"], f"{where}.file"), where)
+            base = self._load_base_service(section, base_name, as_str(extends["file"], f"{where}.file"), where)
         elif base_name in (*chain, name):
             raise ComposeError(where, f"circular reference: service {name} extends itself")
         elif base_name in services:
             if len(chain) >= _MAX_EXTENDS_CHAIN:
                 raise ComposeError(where, f"the extends chain exceeds {_MAX_EXTENDS_CHAIN} services")
-            base = self._resolve_extends(base_name, services[base_name], services, cache, (*chain, name))
+            base = self._resolve_extends(section, base_name, services[base_name], services, cache, (*chain, name))
         else:
             raise ComposeError(
                 where, f"service {base_name!r} is not defined in this file{did_you_mean(base_name, services)}"
             )
         overrides = {key: value for key, value in service.items() if key != "extends"}
-        cache[name] = merge_compose_maps({"services": {name: base}}, {"services": {name: overrides}})["services"][name]
+        cache[name] = merge_compose_maps({section: {name: base}}, {section: {name: overrides}})[section][name]
         self._budget.add_values(cache[name], where)
         return cache[name]
 
-    def _load_base_service(self, name: str, file: str, where: str) -> Any:
+    def _load_base_service(self, section: str, name: str, file: str, where: str) -> Any:
         path, chain = self._enter_file(file, where)
         directory = os.path.dirname(path)
         resolver = IncludeResolver(self._read, self._files, self._env, directory, self._budget, chain)
         for content in self._read(path, self._env):
-            services = content.get("services")
+            services = content.get(section)
             if isinstance(services, dict) and isinstance(services.get(name), dict):
-                service = resolver._resolve_extends(name, services[name], services, {})
+                service = resolver._resolve_extends(section, name, services[name], services, {})
                 return _rebase_service(service, os.path.relpath(directory, self._directory))
         raise ComposeError(where, f"service {name!r} is not defined in {file}")
 
@@ -164,7 +166,7 @@ class IncludeResolver:
 def _merge_include(content: Content, included: Content, where: str) -> Content:
     """Add an included project to the earlier ones. An object defined in two of them must have identical definitions."""
     merged = dict(content)
-    for section in SECTIONS:
+    for section in (*SECTIONS, "jobs"):
         existing, added = content.get(section) or {}, included.get(section) or {}
         if conflicts := [name for name in added if name in existing and added[name] != existing[name]]:
             raise ComposeError(
@@ -190,12 +192,18 @@ def _override_included(content: Content, included: Content) -> Content:
 
 
 def _rebase_project(content: Content, base: str) -> Content:
-    services = {name: _rebase_service(service, base) for name, service in (content.get("services") or {}).items()}
+    containers = {
+        section: {
+            name: _rebase_service(entry, base)
+            for name, entry in require_compose_map(content.get(section), section).items()
+        }
+        for section in _CONTAINER_SECTIONS
+    }
     files = {
         section: {name: _rebase_keys(entry, ("file",), base) for name, entry in (content.get(section) or {}).items()}
         for section in ("secrets", "configs")
     }
-    return {**content, "services": services, **files}
+    return {**content, **containers, **files}
 
 
 def _rebase_service(service: Any, base: str) -> Any:
@@ -205,6 +213,8 @@ def _rebase_service(service: Any, base: str) -> Any:
     rebased = _rebase_keys(service, ("env_file", "label_file"), base)
     if service.get("develop"):
         rebased["develop"] = _rebase_keys(service["develop"], ("watch",), base)
+    if isinstance(hooks := service.get("pre_start"), list):
+        rebased["pre_start"] = [_rebase_service(hook, base) for hook in hooks]
     if isinstance(volumes := service.get("volumes"), list):
         rebased["volumes"] = [_rebase_volume(volume, base) for volume in volumes]
     if isinstance(build := service.get("build"), str):

@@ -12,7 +12,7 @@ from functools import cache, cached_property
 from itertools import islice
 from typing import Any, NamedTuple
 
-from common.compose.errors import MAX_ERRORS, ComposeError
+from common.compose.errors import MAX_ERRORS, ComposeError, is_subpath
 from common.compose.keys import check_compose_keys, require_compose_map
 from common.compose.names import EXTENSION_KEY, SECTIONS
 from common.compose.spelling import find_old_spellings, with_current_names
@@ -25,13 +25,14 @@ from common.composefile.ignored_keys import IgnoredKey, find_ignored_keys
 from common.composefile.implied_dependencies import add_implied_dependencies
 from common.composefile.includes import IncludeResolver
 from common.composefile.interpolate import escape_dollars, interpolate, referenced_variables, unset_variable_warning
+from common.composefile.jobs import JOBS_KEY, Job, parse_jobs
 from common.composefile.merge import merge_compose_maps
-from common.composefile.pre_start import expand_pre_start_hooks, pre_start_job_names
+from common.composefile.pre_start import expand_pre_start_hooks, list_setting_sources, pre_start_job_names
 from common.composefile.project_variables import ProjectVariables
 from common.composefile.reader import ProjectFileReader
 from common.errors import InvalidArgument
 
-_TOP_LEVEL_KEYS = {*SECTIONS, *UNSUPPORTED_TOP_KEYS, "version", "name"}
+_TOP_LEVEL_KEYS = {*SECTIONS, *UNSUPPORTED_TOP_KEYS, JOBS_KEY, "version", "name"}
 
 
 class UnsetVariable(NamedTuple):
@@ -56,7 +57,7 @@ class MergedComposeFiles:
     `sections` maps each section to its objects by name. `directory` is the base for relative paths, `name` is the project name if
     there is one, and `env` has the values of `variables`. `paths` are the files that `reader` started from,
     and `services_by_file` lists the services that each of them declares or includes.
-    See load_compose() for `compose_mode`.
+    See load_compose() for `compose_mode`, and common/composefile/jobs.py for `jobs`.
     """
 
     def __init__(
@@ -76,13 +77,16 @@ class MergedComposeFiles:
         paths: Sequence[str] = (),
         reader: ProjectFileReader | None = None,
         variables: ProjectVariables | None = None,
+        jobs: Mapping[str, Job] = {},
     ) -> None:
         self.paths = paths
         self.services_by_file = services_by_file
         self.reader = reader or ProjectFileReader()
         self.variables = variables or ProjectVariables()
-        self.sections = sections
+        self.jobs = jobs
         self.declared_services = sections.get("services", {})  # including those that `with_services` leaves out
+        deployed = {key: service for key, service in self.declared_services.items() if not self.is_manual_job(key)}
+        self.sections = {**sections, "services": deployed}
         self.unselected_services: Collection[str] = ()  # the command leaves them alone, so their env files are optional
         self.extension = extension or {}  # the top-level x-shoal
         self.directory = directory
@@ -101,6 +105,14 @@ class MergedComposeFiles:
 
     def with_services(self, services: dict[str, dict[str, Any]]) -> MergedComposeFiles:
         return self.with_sections(services=services)
+
+    def is_manual_job(self, name: str) -> bool:
+        return name in self.jobs and not self.jobs[name].is_scheduled
+
+    def with_manual_jobs(self, names: Collection[str]) -> MergedComposeFiles:
+        """Add the manual jobs among `names` to the services. Do not deploy them, except as one-off commands."""
+        jobs = {name: self.declared_services[name] for name in names if self.is_manual_job(name)}
+        return self.with_services({**self["services"], **jobs})
 
     def with_selection(self, names: Collection[str]) -> MergedComposeFiles:
         clone = copy(self)
@@ -131,7 +143,7 @@ class MergedComposeFiles:
                     directory=self.directory,
                     reader=self.reader,
                 )
-                return UninterpolatedProject(source.sections, source.extension, set())
+                return UninterpolatedProject(source.with_manual_jobs(source.jobs).sections, source.extension, set())
         return UninterpolatedProject(escape_dollars(self.sections), {}, names)
 
     def format_error(self, error: ComposeError) -> str:
@@ -139,13 +151,25 @@ class MergedComposeFiles:
 
     def locate_error(self, error: ComposeError) -> FileProblem:
         """Return the error's message with its file and line, naming the unset variable that caused it, if any."""
-        names = [var.name for var in self.unset if var.path == error.where]
-        text = error.message + "".join(f": {name} is not set" for name in names[:1])
-        return FileProblem(*_find_line(self._files, error.where), text)
+        where = self._as_written(error.where)
+        names = [var.name for var in self.unset if var.path == where]
+        text = self._as_written(error.message) + "".join(f": {name} is not set" for name in names[:1])
+        return FileProblem(*_find_line(self._files, where), text)
+
+    def has_unset_variable(self, path: str) -> bool:
+        """Return whether the setting at `path`, a part of it or one that contains it refers to an unset variable."""
+        sources = list_setting_sources(self._as_written(path))
+        return any(is_subpath(each, var.path) or is_subpath(var.path, each) for each in sources for var in self.unset)
+
+    def _as_written(self, text: str) -> str:
+        """If the text starts with the path of a job's service, replace that with the job's own."""
+        if any(re.match(rf"services\.{re.escape(name)}($|[.:])", text) for name in self.jobs):
+            return JOBS_KEY + text.removeprefix("services")
+        return text
 
     def location(self, path: str) -> str:
         """Return the file and line that define `path`. If several files do, use the last."""
-        return format_location(*_find_line(self._files, path))
+        return format_location(*_find_line(self._files, self._as_written(path)))
 
     @property
     def files(self) -> set[str]:
@@ -174,7 +198,7 @@ class MergedComposeFiles:
                         f"no shell runs this {key}, so everything from `{operator}` on is ignored, as in Docker "
                         f"Compose: write it as `{key}: sh -c '...'`"
                     )
-                    yield _format_error(self._files, ComposeError(f"services.{name}.{key}", text))
+                    yield self.format_error(ComposeError(f"services.{name}.{key}", text))
 
     def __getitem__(self, section: str) -> dict[str, dict[str, Any]]:
         return self.sections[section]
@@ -260,11 +284,14 @@ def load_compose(
             content = resolver.resolve(interpolate_document(file, env))
             declared[file.name].update(_list_services(content))
             merged = merge_compose_maps(merged, content)
-        sections = _parse_sections(merged)
+        sections = _parse_sections(merged, compose_mode=compose_mode)
+        jobs = parse_jobs(_parse_section(merged.get(JOBS_KEY), JOBS_KEY), sections["services"])
+        sections["services"] |= {key: job.service for key, job in jobs.items()}
         services_by_file = {path: _with_hooks(sections["services"], keys) for path, keys in declared.items()}
         name = env["COMPOSE_PROJECT_NAME"] if compose_mode else as_str(merged.get("name"), "name")
         if compose_mode:
             sections["services"] = expand_pre_start_hooks(name, add_implied_dependencies(sections["services"]))
+            sections["services"] = add_implied_dependencies(sections["services"])  # a hook can imply its own
     extension = merged.get(EXTENSION_KEY)
     ignored = [*islice(find_ignored_keys(merged), MAX_ERRORS)]
     return MergedComposeFiles(
@@ -282,6 +309,7 @@ def load_compose(
         paths=paths,
         reader=reader,
         variables=project_variables._replace(included=resolver.env_files, included_contents=resolver.contents),
+        jobs=jobs,
     )
 
 
@@ -301,8 +329,9 @@ def read_service_names(reader: ProjectFileReader, paths: Sequence[str]) -> set[s
 
 
 def _list_services(content: Mapping[str, Any]) -> Mapping[str, Any]:
-    services = content.get("services")
-    return services if isinstance(services, dict) else {}
+    """Return the services and the jobs."""
+    sections = (content.get(key) for key in (JOBS_KEY, "services"))
+    return {name: entry for section in sections if isinstance(section, dict) for name, entry in section.items()}
 
 
 def _with_hooks(services: Mapping[str, Any], names: Collection[str]) -> set[str]:
@@ -365,7 +394,7 @@ def _project_name(files: Sequence[YamlDocument], env: Mapping[str, str], directo
     return as_str(merged.get("name"), "name") or sanitize_project_name(os.path.basename(directory))
 
 
-def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, Any]]]:
+def _parse_sections(content: dict[str, Any], *, compose_mode: bool) -> dict[str, dict[str, dict[str, Any]]]:
     """Validate the top-level keys and return the objects of each section. Raises ComposeError."""
     for key, value in content.items():
         if key not in _TOP_LEVEL_KEYS and not key.startswith("x-"):
@@ -373,7 +402,11 @@ def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, An
     check_compose_keys(content, _TOP_LEVEL_KEYS, "")
     reject_unsupported_keys(content, UNSUPPORTED_TOP_KEYS, "")
     sections = {name: _parse_section(content.get(name), name) for name in SECTIONS}
-    if not sections["services"]:
+    if content.get(JOBS_KEY) and not compose_mode:
+        raise ComposeError(
+            JOBS_KEY, "not supported: only compose projects have jobs, so deploy the file with `shoal up`"
+        )
+    if not sections["services"] and not content.get(JOBS_KEY):
         raise ComposeError("", "the compose file has no services", at="services")
     return sections
 

@@ -73,7 +73,7 @@ def _merge_value(old: Any, new: Any, path: Path) -> Any:
 
 def _rule_key(path: Path) -> str:
     """Return the key that selects the merge rule: the path within a service, such as `deploy.labels`, or else the last segment."""
-    inside = path[2:] if path[0] == "services" else path[-1:]
+    inside = path[2:] if path[0] in ("services", "jobs") else path[-1:]
     return f"{inside[0]}.*" if inside[:1] == ("ulimits",) and len(inside) == 2 else ".".join(inside)
 
 

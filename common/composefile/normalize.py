@@ -5,6 +5,7 @@ The data of secrets and configs is sent separately and is never part of the proj
 
 from __future__ import annotations
 
+import os
 import re
 from contextlib import suppress
 from copy import copy
@@ -14,7 +15,12 @@ from common.compose.errors import ComposeError
 from common.compose.names import PINNED_NODE_KEY, Sections
 from common.compose.spelling import with_legacy_key_names
 from common.compose.values import as_str_list
-from common.composefile.bind_mounts import first_relative_bind_source, resolve_mounts, resolve_volumes
+from common.composefile.bind_mounts import (
+    first_relative_bind_source,
+    may_have_files_elsewhere,
+    resolve_mounts,
+    resolve_volumes,
+)
 from common.composefile.commands import normalize_command
 from common.composefile.compose_mode import apply_compose_mode, check_dependencies, with_compose_label
 from common.composefile.contents import SECTIONS, skippable_secrets_or_configs
@@ -32,6 +38,7 @@ class LocalNode(NamedTuple):
 
     id: str
     name: str
+    has_peers: bool = False
 
 
 def normalize_project(compose: MergedComposeFiles, node: LocalNode | None = None) -> Sections:
@@ -119,9 +126,18 @@ def _normalize_base(name: str, compose: MergedComposeFiles, node: LocalNode | No
         result["volumes"] = resolve_mounts(name, compose)
     if service.get("security_opt"):
         result["security_opt"] = _normalize_security_opt(service["security_opt"], f"{where}.security_opt")
-    if node and (directory := first_relative_bind_source(name, compose)):
-        result[PINNED_NODE_KEY] = {"id": node.id, "reason": f"{directory} is a folder of node {node.name}"}
+    if node and (source := first_relative_bind_source(name, compose)):
+        result[PINNED_NODE_KEY] = _project_pin(name, compose, node, source)
     return result
+
+
+def _project_pin(name: str, compose: MergedComposeFiles, node: LocalNode, source: str) -> Entry:
+    """Return the pin of a service that mounts the relative path `source`. Rewording a reason changes deployed specs."""
+    kind = "file" if os.path.isfile(compose.resolve_path(source)) else "folder"
+    pin: Entry = {"id": node.id, "reason": f"{source} is a {kind} of node {node.name}"}
+    if node.has_peers and may_have_files_elsewhere(name, compose):
+        pin["optional"] = True
+    return pin
 
 
 def _normalize_commands(entry: Entry, compose: MergedComposeFiles, where: str) -> Entry:

@@ -7,8 +7,7 @@ import sys
 
 from common.composefile.document import YamlDocument, parse_yaml_documents
 from common.errors import InvalidArgument
-from common.fs.textfiles import decode_text, read_text
-from common.limits import MAX_USER_FILE_SIZE
+from common.fs.textfiles import MAX_USER_FILE_SIZE, decode_text, read_text
 
 
 class ProjectFileReader:

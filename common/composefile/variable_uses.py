@@ -71,4 +71,5 @@ def _uses_in_setting(path: tuple[str, str, str], value: Any) -> Iterator[Variabl
 def _use_in_value(path: tuple[str, ...], value: Any, inherited: Collection[str] = ()) -> VariableUse:
     """`inherited` are the variables that the setting names without a `$`."""
     names = referenced_variables(value).union(inherited)
-    return VariableUse(path, names, required_variables(value).union(inherited), value)
+    required = required_variables(value).union(inherited) if names else ()
+    return VariableUse(path, names, required, value)

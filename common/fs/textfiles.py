@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 
-from common.limits import MAX_USER_FILE_SIZE
+MAX_USER_FILE_SIZE = 4 << 20  # bytes; for settings, compose and credentials files
 
 
 def decode_unicode(data: bytes, errors: str = "strict") -> str:

@@ -46,12 +46,17 @@ def python_command(
 
 
 async def start_job_process(
-    module: str, job: Mapping[str, object], *, stdin: int = PIPE, env: Mapping[str, str] | None = None
+    module: str,
+    job: Mapping[str, object],
+    *,
+    stdin: int = PIPE,
+    stdout: int = PIPE,
+    env: Mapping[str, str] | None = None,
 ) -> Process:
     """Start a child that receives `job` from `accept_job` (worker/runtime/child_job.py) and responds on a pipe."""
     command = python_command(module, json.dumps({**job, "parent": os.getpid()}), env=env)
     return await asyncio.create_subprocess_exec(
-        *command.argv, env=command.env, cwd="/", stdin=stdin, stdout=PIPE, limit=_READ_BUFFER_SIZE
+        *command.argv, env=command.env, cwd="/", stdin=stdin, stdout=stdout, limit=_READ_BUFFER_SIZE
     )
 
 

@@ -51,4 +51,11 @@ _NEIGHBOR_SOFT_LIMITS = (
     KernelLimit("net.ipv4.neigh.default.gc_thresh2", 32768),
     KernelLimit("net.ipv6.neigh.default.gc_thresh2", 32768),
 )
-KERNEL_LIMITS = (INOTIFY_INSTANCES, *NEIGHBOR_LIMITS.values(), *_NEIGHBOR_SOFT_LIMITS)
+# A server with 1 GiB gets about 8,000 entries, which 4,000 WebSockets fill. The minimum is the kernel's default above 4 GiB, so it lowers
+# nothing if the server gets more memory. The hash table must grow too, because the kernel drops a flow whose bucket is too long.
+CONNTRACK_LIMITS = (
+    KernelLimit("net.netfilter.nf_conntrack_buckets", 262144),
+    KernelLimit("net.netfilter.nf_conntrack_max", 262144),
+)
+CONNTRACK_MODULE = "nf_conntrack"  # its sysctls exist only once it is loaded
+KERNEL_LIMITS = (INOTIFY_INSTANCES, *NEIGHBOR_LIMITS.values(), *_NEIGHBOR_SOFT_LIMITS, *CONNTRACK_LIMITS)

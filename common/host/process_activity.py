@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
+import os
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
 from common.aio.duties import watch_progress
@@ -26,6 +27,22 @@ def _sum_io_counters(pid: int, *names: str) -> int:
     except OSError:
         return 0
     return sum(int(counters[name]) for name in names)
+
+
+def list_children(name: str) -> list[int]:
+    """Return the PIDs of the children of the main thread that run this program, or none if the kernel does not list them."""
+    pids = []
+    with suppress(OSError):
+        for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split():
+            with suppress(OSError):  # the process may have exited
+                if Path(f"/proc/{pid}/comm").read_bytes().strip() == name.encode():
+                    pids.append(int(pid))
+    return pids
+
+
+def read_process_cpu_time(pid: int) -> int:
+    """Return the CPU time of all threads in nanoseconds, or 0 if the process has exited."""
+    return _read_cpu_ticks(pid) * 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 
 
 def _read_cpu_ticks(pid: int) -> int:

@@ -39,6 +39,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     features: tuple[str, ...] = msgspec.field(name="knows", default=("domainname", "users"))
     wants_store_check: bool = False
     version: str = ""  # not sent up to 0.8.0
+    encryption_error: str = ""  # why the node cannot encrypt overlay traffic
 
 
 class StoreCheckResponse(msgspec.Struct, frozen=True):
@@ -79,6 +80,7 @@ class CertificateResponse(msgspec.Struct, frozen=True, kw_only=True, omit_defaul
     is_rehearsal: bool = False
     blocks_outbound: bool = False
     overlay_subnets: dict[str, str] = {}  # network names by subnet, only in the response to a join
+    is_encrypted: bool = False  # whether all overlay networks are; only in the response to a join
 
 
 async def fetch_root_certificate(address: str, token: str) -> str:

@@ -43,7 +43,7 @@ from common.model.task import ContainerStatus, NetworkAttachment, Task, TaskStat
 from common.model.user import Credential, Token, User, UserSpec
 from common.model.variables import StackVariables
 from common.model.volume_placement import BackupSchedule, VolumeLoss, VolumePlacement, VolumePlacementSpec, VolumeState
-from common.model.web import Certificate, WebCertificate, WebCertificateSpec, WebConfig, WebRoute
+from common.model.web import Certificate, ListedHostname, WebCertificate, WebCertificateSpec, WebConfig, WebRoute
 
 __all__ = [
     "EPOCH",
@@ -72,6 +72,7 @@ __all__ = [
     "EndpointSpec",
     "GitOpsSource",
     "IPAMPool",
+    "ListedHostname",
     "Network",
     "NetworkAttachment",
     "NetworkInspect",

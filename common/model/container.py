@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import field
 
-from common.model.base import EngineSpec, Unsigned
+from common.model.base import EngineSpec, Unsigned, Unsigned32
 from common.model.policy import (
     DriverOptions,
     Plain,
@@ -166,6 +166,7 @@ class HostConfig(Resources, frozen=True, kw_only=True):
     masked_paths: list[str] | None = None
     readonly_paths: list[str] | None = None
     init: bool | None = None
+    umask: Unsigned32 | None = None
 
 
 class EndpointIPAMConfig(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):

@@ -43,6 +43,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
             "places_all_volumes",
             "places_only_declared_volumes",
             "shared_paths",
+            "skips_image_checks",
             "backup_plan",
             "volume_restores",
             "compose_imports",
@@ -83,7 +84,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
         label="users",
         event_type="user",
         audited=("spec", "token", "certificate", "tokens"),
-        encrypted=("tokens.refresh",),
+        encrypted=("refresh", "tokens.refresh"),
     ),
     model.Receiver: StoredKind(label="notification receivers", audited=("spec", "sealed"), encrypted=("sealed",)),
     model.BackupTarget: StoredKind(label="backup targets", audited=("spec", "sealed"), encrypted=("sealed",)),
@@ -97,6 +98,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
     model.WebCertificate: StoredKind(
         event_type="certificate", encrypted=("sealed_key", "sealed_dashboard_key", "order")
     ),
+    model.ListedHostname: StoredKind(),
     model.Volume: StoredKind(audited=("spec",)),
     model.VolumePlacement: StoredKind(
         pinned_name="VolumeHome", event_type="volume", audited=("move_target", "revert_to", "losses")

@@ -14,6 +14,7 @@ from common.model.base import EPOCH, EngineSpec, Object, Spec
 
 _MAX_UINT64 = (1 << 64) - 1
 ENCRYPTED = "encrypted"  # driver option; any value enables encryption
+BUILD_NETWORK_NAME = "shoal-builds"  # the node-local network of confined builds
 # On the ingress network: nodes relay TCP clients on IPv6 to the tasks' IPv4 addresses, since many applications listen only there.
 IPV6_RELAY_LABEL = "shoal.ipv6-relay"
 

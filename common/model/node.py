@@ -11,7 +11,10 @@ from common.model.base import EPOCH, Object, Spec, Unsigned
 from common.model.cluster_backups import BackupBranch, ClusterBackupPlan, ClusterBackupStatus
 from common.model.compose_import import ComposeImport
 from common.model.dashboard_domain import DashboardDomain
+from common.model.disk_consumer import DiskConsumer
 from common.model.duty import OverdueDuty
+from common.model.image_updates import ImageCheckStatus
+from common.model.overload import Overload
 from common.model.policy import (
     Mask,
     Policy,
@@ -126,11 +129,13 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
     - `suspected_routes`: the routes whose requests mostly fail on this node, and when it noticed that.
+    - `routes_at_share`: the routes that hold as many of its proxy's connections as they are allowed to.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
     - `devices`: the names of its CDI devices; None if not reported.
     - `runtimes`: the names of its OCI runtimes; None if not reported.
     - `disk_pressure`: its disk is nearly full (worker/disk/pressure.py), so new tasks prefer other nodes.
     - `disk_full`: the disk of its data or of its volumes has no free blocks or inodes.
+    - `largest_disk_consumer`: what takes the most space, while the disk is under pressure or full.
     - `read_only_directory`: a data directory whose disk is read-only. The node disconnects after a minute of that.
     - `volume_pool_failed`: XFS has shut its volume pool down. The node disconnects after reporting this.
     - `confirmed_leases`: the `lease_id` of each task whose deadline its fencing watchdog enforces.
@@ -184,6 +189,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     )
     route_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     suspected_routes: dict[str, datetime] = {}
+    routes_at_share: list[str] = []
     proxy_listen: ProxyListenConfig = ProxyListenConfig()
     health_port_error: str = ""
     is_server: bool = False
@@ -192,6 +198,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     free_space: int | None = field(name="Room", default=None)
     disk_pressure: bool = False
     disk_full: bool = False
+    largest_disk_consumer: DiskConsumer | None = None
     read_only_directory: str = ""
     volume_pool_failed: bool = False
     confirmed_leases: list[str] = []
@@ -292,6 +299,7 @@ class Node(Object, frozen=True, kw_only=True):
     - `respecified_at`: the object version on which the last user change to `spec` was based.
     - `failed_checks`: unused. Earlier releases stored the result of polling the node here.
     - `overdue_leader_duties`: written by its manager as the leader, and outdated once it no longer leads.
+    - `overloads`: by resource, written by manager/controllers/load.
     """
 
     spec: NodeSpec = NodeSpec()
@@ -307,6 +315,7 @@ class Node(Object, frozen=True, kw_only=True):
     respecified_at: int = 0
     failed_checks: list[NodeCheckFailure] = []
     overdue_leader_duties: list[OverdueDuty] = []
+    overloads: dict[str, Overload] = {}
 
 
 class Orchestration(Spec, omit_defaults=False, frozen=True, kw_only=True):
@@ -422,6 +431,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `backup_id`: replaces the cluster ID in the snapshots of a recovered cluster. Nodes receive it with their certificates.
     - `is_rehearsal`: the cluster was recovered as a drill, and must not act on anything that the real cluster uses.
     - `blocks_outbound`: the containers of that rehearsal reach only each other.
+    - `skips_image_checks`: a user has turned off the daily check for outdated images. `image_check` describes the last one.
     - `tls_info.trust_root`: the root certificate that nodes must trust, or both roots during a rotation.
     """
 
@@ -466,3 +476,5 @@ class Cluster(Object, frozen=True, kw_only=True):
     backup_id: str = ""
     is_rehearsal: bool = False
     blocks_outbound: bool = False
+    skips_image_checks: bool = False
+    image_check: ImageCheckStatus = ImageCheckStatus()

@@ -33,6 +33,7 @@ class Rule(Enum):
 
     REFERENCE = auto()  # a network, secret or config that the user owns or an admin has shared
     HOSTNAME = auto()
+    HOSTNAME_LIST = auto()
     IMAGE = auto()
     CONTAINER_NAME = auto()
     NAMESPACE_OWNER = auto()  # allows `service:NAME` in an admin-only field, for one of the user's services

@@ -53,8 +53,8 @@ class Receiver(Object, frozen=True, kw_only=True):
     """Stores a receiver.
 
     Its URL and password are encrypted in `sealed` (manager/controllers/notifications/destination.py), and `server` is the displayable
-    part. Only the leader writes `alerts` (sent and pending, by key), `error` (the last delivery error), `failing_since` (when
-    delivery started failing) and `last_success_at` (of a delivery).
+    part. Only the leader writes `alerts` (sent and pending, by key). Each delivery, including a test, sets `error` (the last
+    delivery error), `failing_since` (when delivery started failing) and `last_success_at`.
 
     `announced` has, by stack ID, the last successful revision that was delivered or that precedes the receiver. It is None without
     DEPLOYED_TOPIC, and after a manager of 0.6.0 has rewritten the receiver.

@@ -64,12 +64,17 @@ class BaseImage(Spec, frozen=True, kw_only=True):
 
 
 class BuildBases(Spec, frozen=True, kw_only=True):
-    """Records the base images of a stack's latest build that produced a manifest under `tag`."""
+    """Records the base images of a stack's latest build that produced a manifest under `tag`.
+
+    `is_confined` means that it had the deploy role. Versions before 0.9.0 do not record that.
+    The build of an upgrade has no `tag` until the service gets it.
+    """
 
     images: list[BaseImage] = []
     stack: str = ""
     tag: str = ""
     at: datetime = EPOCH
+    is_confined: bool = False
 
 
 class RegistryManifest(Object, frozen=True, kw_only=True):

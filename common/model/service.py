@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from common.model.base import Object, Spec, Unsigned, Unsigned32, Version
 from common.model.container import DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice
+from common.model.image_updates import ImageUpdate
+from common.model.overload import Overload
 from common.model.policy import (
     AdminOnly,
     Connects,
@@ -30,7 +32,7 @@ from common.model.recorded_reason import RecordedReason, record_reason
 from common.model.salvage import SalvagePlan
 from common.model.service_policy import ServicePolicy
 from common.model.shared import Driver, GenericResource, HealthConfig, Mount, Platform, Ulimit
-from common.model.web import RequestFailure, UpdateSuspicion, WebRoute
+from common.model.web import HostnameListStatus, RequestFailure, UpdateSuspicion, WebRoute
 from common.stored_messages import infer_failed_task, infer_reason
 
 SECOND = 1_000_000_000
@@ -205,6 +207,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     local_networks: AdminOnly[list[NetworkAttachmentConfig]] = []
     network_mode: Annotated[str, Policy(setter=Setter.ADMIN, rule=Rule.NAMESPACE_OWNER)] = ""
     volumes_from: AdminOnly[list[str]] = []
+    umask: Plain[Unsigned32 | None] = None
 
 
 class NetworkAttachmentSpec(Spec, frozen=True, kw_only=True):
@@ -248,10 +251,14 @@ class PlacementPreference(Spec, frozen=True, kw_only=True):
 
 
 class NodePin(Spec, frozen=True, kw_only=True):
-    """Pins a service to one node. `reason` is shown to users."""
+    """Pins a service to one node. `reason` is shown to users.
+
+    `optional` means that the service has no files there yet, so it starts on another node if that one has its host paths.
+    """
 
     node_id: Plain[str] = ""
     reason: Plain[str] = ""
+    optional: Plain[bool] = False
 
 
 class Placement(Spec, frozen=True, kw_only=True):
@@ -279,6 +286,7 @@ class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
     gw_priority: Plain[int] = 0  # extension: the highest provides the default route
     mac_address: Plain[str] = ""  # extension, for single-task services
     stack_aliases: Plain[list[str]] = []  # extension: aliases that only the service's own stack resolves
+    omits_service_name: Plain[bool] = False  # extension: the compose key is not an implied alias
     hostname_scope: Derived[str] = ""  # extension: see manager/state/services/network_names.py
 
 
@@ -426,6 +434,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
 
     - `depends_on`: what new tasks wait for on the first start and on updates (manager/state/services/dependencies.py).
     - `confined`: fields that Docker's clients do not show may have been set by a user with the deploy role.
+    - `from_commit`: a followed repository has confined it, not a user, so it can use the cluster's registry credentials.
     - `web`: its routes. common/web/service_routes.py combines them with those from labels.
     - `one_by_one`: replicas start in order and stop in reverse order (manager/loops/updates/ordered.py).
     - `canary`: the first phase of an update.
@@ -447,6 +456,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     endpoint_spec: Annotated[EndpointSpec | None, Policy(noun="published ports")] = None
     depends_on: Plain[list[Dependency]] = []
     confined: Derived[bool] = False
+    from_commit: Derived[bool] = False
     web: Annotated[list[WebRoute], Policy(noun="routes")] = []
     one_by_one: Plain[bool] = False
     canary: Plain[Canary | None] = None
@@ -494,12 +504,14 @@ class CanaryState(Spec, frozen=True, kw_only=True):
     """Tracks an update in its canary phase. The other tasks still run `previous_spec_version`.
 
     `superseded_versions` are those of earlier canaries that were never approved and still have tasks.
+    `records_scaling` means that scaling changes the service's `previous_spec` too. Versions before 0.9.0 did not do that.
     """
 
     previous_spec_version: int = field(name="Before")
     since: datetime
     approval_requested_at: datetime | None = field(name="AskedAt", default=None)
     superseded_versions: list[int] = []
+    records_scaling: bool = False
 
 
 class UpdateFallback(Spec, frozen=True, kw_only=True):
@@ -595,8 +607,9 @@ class Service(Object, frozen=True, kw_only=True):
     `spec_version` identifies the task template, including host-mode ports. It changes when a new template requires new tasks, and
     a rollback restores the old number. Tasks reference it instead of copying the spec, and `past_templates` keeps the templates
     that tasks may still run. `past_ports` keeps their target ports, and `past_endpoints` their host-mode ports and ingress
-    attachment. `forced_out_versions` lists those whose tasks must be replaced whatever their template. Only
-    manager/state/tasks/specs.py writes these five fields.
+    attachment. `forced_out_versions` lists those whose tasks must be replaced whatever their template.
+    `highest_version` outlasts the templates, so that a new one never gets the number of an abandoned one, which the stack's
+    history still has. Only manager/state/tasks/specs.py writes these six fields.
 
     - `respecified_at`: the object version on which the last change to `spec` was based. A client with a later version has seen
       that change.
@@ -618,10 +631,13 @@ class Service(Object, frozen=True, kw_only=True):
     - `port_retries`: how often a deploy or restart has renewed its claim to its ports (manager/state/services/port_claims.py).
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/tasks/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
+    - `hostname_list`: set once its `hostnames_from` has been polled (manager/hostname_polls.py).
+    - `overloads`: of its tasks' memory limit, and by route of its share of 5xx responses (manager/controllers/load).
     - `update_suspicion`: set while the new tasks of an update mostly respond with 5xx (manager/controllers/requests/updates.py).
     - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/api/images/accepted_images.py).
     - `uncopied_volumes`: those that only Docker had at `service create`. They only cause warnings.
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
+    - `image_updates`: the tags of its image or its bases that have moved (manager/state/images/outdated_images.py).
     - `former_services`: the removed services of this name whose anonymous volumes it inherits, oldest first. Each is an ID and
       the version of its last `up -V` (manager/stacks/services/removed_services.py).
     - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
@@ -632,6 +648,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `salvage`: set for the job of `shoal volume salvage`.
     - `servers_before_zero`: by shared data directory, the count before it was scaled to zero (manager/validation/data_store_scale.py).
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
+      For a confined commit, it is REPOSITORY_AUTHOR (manager/state/grants.py).
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
 
@@ -641,6 +658,7 @@ class Service(Object, frozen=True, kw_only=True):
     update_status: UpdateStatus | None = None
     job_status: JobStatus | None = None
     spec_version: Version = Version()
+    highest_version: int = 0
     past_templates: dict[int, TaskSpec] = field(default_factory=dict)
     past_ports: dict[int, TargetPorts] = field(default_factory=dict)
     past_endpoints: dict[int, TaskEndpoint] = field(default_factory=dict)
@@ -667,11 +685,14 @@ class Service(Object, frozen=True, kw_only=True):
     fallback: UpdateFallback | None = None
     slot_hostnames: dict[str, str] = {}
     request_failures: dict[str, RequestFailure] = {}
+    hostname_list: HostnameListStatus | None = None
+    overloads: dict[str, Overload] = {}
     update_suspicion: UpdateSuspicion | None = None
     former_services: tuple[tuple[str, int], ...] = ()
     import_node: str = ""
     accepted_images: dict[str, str] = {}
     image_copies: dict[str, str] = {}
+    image_updates: list[ImageUpdate] = []
     uncopied_volumes: tuple[str, ...] = ()
     unpublished: bool = False
     synced_versions: list[int] = []

@@ -44,7 +44,8 @@ class SlotPin(Object, frozen=True, kw_only=True):
     - `service_id`: the service that owns `volume_paths`.
     - `node_name`: names the node after its removal.
     - `host_paths`: the host directories that the slot writes to.
-    - `possible_holders`: for each of them that was empty at first, the IDs of other nodes that had content or had not reported.
+    - `possible_holders`: for each mounted host path that was empty at first, the IDs of other nodes that had content or had not
+      reported. The list is empty until its own node has reported the path.
     - `imported_paths`: the host paths that it only reads, and that were on the node when its stack was imported.
     - `read_only_paths`: the state on the node of each host path that it only reads.
     - `volume_paths`: the container paths of its anonymous volumes that are not empty.

@@ -32,13 +32,14 @@ class PinnedImage(Spec, frozen=True, kw_only=True):
     """Records what a service's image name resolved to at deploy time.
 
     `error` is set only in a request, which it causes to be rejected: neither a registry nor a node has an image of the service.
-    `is_denied` means that other credentials may resolve it.
+    `is_denied` means that other credentials may resolve it, and `is_forbidden` that only the admin role can use its registry.
     """
 
     digest: str = ""
     platforms: list[Platform] = []
     error: str = ""
     is_denied: bool = False
+    is_forbidden: bool = False
 
 
 class ProjectOrigin(Spec, frozen=True, kw_only=True):
@@ -149,6 +150,7 @@ class VariableTemplate(Spec, frozen=True, kw_only=True):
     - `env_files`: what 0.3.0 records instead of those two: the files' contents, in which None stands for all project variables.
     - `untracked`: a secret's file is in a Git checkout, but is not part of the code.
     - `sources`: the files that its settings came from. Versions before 0.5.0 recorded none.
+    - `author`: see manager/stacks/deploys/template_authors.py. Versions before 0.9.0 do not record it.
     """
 
     settings: dict[str, Any] = {}
@@ -161,6 +163,7 @@ class VariableTemplate(Spec, frozen=True, kw_only=True):
     inherited: list[str] | None = None
     untracked: bool = False
     sources: list[SourceFile] = []
+    author: str = ""
 
 
 class Deployment(Spec, frozen=True, kw_only=True):
@@ -269,6 +272,7 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
     `has_completed` means that this version has run to completion before, whatever becomes of a rerun.
     `was_ready` means that the definition was working before it was superseded in its monitor period, or before it was deployed again.
     `kept_values` means that the service was rolled back to an earlier definition, but with this revision's rotated values.
+    `was_fixed` means that a direct update has replaced the failed definition with one that has worked.
     """
 
     service_id: str
@@ -280,6 +284,7 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
     failed_task: str = ""
     was_ready: bool = False
     kept_values: bool = False
+    was_fixed: bool = False
 
 
 class ServiceFile(Spec, frozen=True, kw_only=True):
@@ -350,7 +355,8 @@ class GitOpsSource(Spec, frozen=True, kw_only=True):
 
     `every` is the poll interval in nanoseconds. `secret` names the cluster secret that holds the repository's token or SSH key.
     `user` names the deploy user whose restrictions apply, and `timeout` limits each attempt of a build, in nanoseconds. With
-    `explicit_path`, even the default `path` outranks a stored COMPOSE_FILE.
+    `explicit_path`, even the default `path` outranks a stored COMPOSE_FILE. `role` is that of the commits if there is no `user`
+    (manager/stacks/gitops/commit_role.py). It is empty in a follow from before 0.9.0, and in a request that keeps it.
     """
 
     url: str = ""
@@ -361,6 +367,7 @@ class GitOpsSource(Spec, frozen=True, kw_only=True):
     user: str = ""
     timeout: int = 1800 * 10**9
     explicit_path: bool = False
+    role: str = ""
 
     def changes_only_polling(self, previous: GitOpsSource) -> bool:
         """Return whether these settings can replace `previous` without deploying the commit again."""

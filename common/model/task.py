@@ -76,6 +76,36 @@ class LogServerError(Spec, frozen=True, kw_only=True):
     reason: str = ""
 
 
+class MemoryConsumer(Spec, frozen=True, kw_only=True):
+    """Names a service, or a standalone container, and the bytes of memory that it used on one node."""
+
+    name: str = ""
+    is_service: bool = False
+    size: int = 0
+
+
+class MemoryKills(Spec, frozen=True, kw_only=True):
+    """Counts the processes of a container that the kernel has killed for lack of memory, and explains the last kill.
+
+    `limit` is the container's own limit in bytes if that was the cause. If the node ran out, it is 0 and `largest_consumer` is set.
+    `limit_hits` is the cgroup's counter, whose increase identifies the cause of the next kill.
+    """
+
+    count: int = 0
+    last_at: datetime = EPOCH
+    limit: int = 0
+    largest_consumer: MemoryConsumer | None = None
+    limit_hits: int = 0
+
+
+class FailedForks(Spec, frozen=True, kw_only=True):
+    """Counts the processes and threads that a container could not start, because it had `limit` of them."""
+
+    count: int = 0
+    last_at: datetime = EPOCH
+    limit: int = 0
+
+
 class NetworkUse(Spec, frozen=True, kw_only=True):
     """Lists the TCP `ports` on which a task listens.
 
@@ -125,6 +155,8 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     restore_error: str = ""  # extension: why it started with files that `watch` synced into its mounts
     reload_error: str = ""  # extension: why it keeps running with outdated secrets or configs
     log_server_error: LogServerError | None = None  # extension
+    memory_kills: MemoryKills | None = None  # extension: see worker/engine/lifecycle/limit_watch.py
+    failed_forks: FailedForks | None = None  # extension: likewise
     finishing: str = ""  # extension: a `Finishing`, once its stop takes longer than an ordinary one
     was_killed: bool = False  # extension: it had not exited when its stop grace period expired
     recorded_reason: RecordedReason | None = None  # extension
@@ -180,6 +212,8 @@ class Task(Object, frozen=True, kw_only=True):
     - `port_claim`: its service's claim to the `endpoint_ports` (manager/state/services/port_claims.py).
     - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
     - `backend_ports`: its service's `listening_ports`. With `backend_ports_optional`, it need not open them to succeed.
+    - `is_data_server`: it runs the server of a recognized data store, which the kernel kills later than other tasks.
+    - `healthy_owners`: the services whose namespaces it shares, and whose health its `depends_on` requires.
     - `drains_connections`: it is being stopped with the `start-first` order, so its open connections get time to close.
 
     These fields are the managers' bookkeeping:
@@ -187,6 +221,8 @@ class Task(Object, frozen=True, kw_only=True):
     - `consecutive_restarts`: the slot's restarts since one of its tasks last came up; 0 if no task has exited on its own.
     - `early_completions`: how many of the slot's tasks have exited with 0 since one last stayed up
       (manager/loops/tasks/restart_backoff.py).
+    - `ordered_after`: it ended for good after later tasks of its slot, the last of which was created at this time.
+    - `rejected_at`: since when the scheduler has found no node for it, for the reason in its status.
     - `settled_at`: when a rolling update saw this task running and healthy.
     - `replaces`: the ID of a task on another node, which is stopped once this task is serving (manager/loops/tasks/balance.py).
     - `image_wait`: the nodes that prepare to take over from its drained node (manager/loops/images/drain_images.py).
@@ -226,11 +262,15 @@ class Task(Object, frozen=True, kw_only=True):
     backend_ports: tuple[int, ...] = ()
     backend_ports_optional: bool = False
     drains_connections: bool = False
+    is_data_server: bool = False
+    healthy_owners: tuple[str, ...] = ()
     project_files: dict[str, FilesGeneration] | None = None
     job_iteration: Version | None = None
     restarts: tuple[datetime, ...] = ()
     consecutive_restarts: int = msgspec.field(name="Tries", default=0)
     early_completions: int = 0
+    ordered_after: datetime | None = None
+    rejected_at: datetime | None = None
     settled_at: datetime | None = None
     replaces: str = ""
     node_wait_reason: str = ""

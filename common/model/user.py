@@ -15,6 +15,7 @@ class UserSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Describes a user. `role` is one of the ROLES in common/auth/caller.py, and `stacks` names the stacks of a deploy role.
 
     `web` lists the hostnames allowed in the routes of the user's services; *.example.com covers all subdomains.
+    The entry `hostnames_from` allows that route option.
     """
 
     name: str = ""
@@ -40,7 +41,7 @@ class Token(Credential, frozen=True, kw_only=True):
     """Holds one of a user's additional tokens.
 
     For a dashboard session, `source` is the digest of the token used to log in; the session is valid only while that token is.
-    `refresh` is the encrypted OIDC refresh token, used to revalidate the user.
+    `refresh` is the session's encrypted OIDC refresh token.
     `scope` is set for a session of the dashboard's domain, which ends when the cluster's scope changes (`find_session_scope`).
     """
 
@@ -60,6 +61,9 @@ class User(Object, frozen=True, kw_only=True):
 
     `certificate_roots` has the digest of the root that signed each certificate, by credential ID. It is not a field of the
     credential, because a manager before 0.8.0 would carry that over to a renewed one (manager/auth/ca/user_certificates.py).
+
+    `refresh` is the encrypted refresh token of the latest sign-in. It outlives that session, because the others may need it.
+    `refresh_started_at` is set while a manager revalidates the user with the OIDC provider.
     """
 
     spec: UserSpec
@@ -69,3 +73,5 @@ class User(Object, frozen=True, kw_only=True):
     issuer: str = ""
     subject: str = ""
     certificate_roots: dict[str, str] = {}
+    refresh: bytes = b""
+    refresh_started_at: datetime | None = None

@@ -52,6 +52,7 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     - `rate`: the per-client limit, such as 20/s or 100/m.
     - `max_body`: in bytes. `timeout`: nanoseconds to wait for a task's response. For both, 0 selects the default.
     - `sticky`: session affinity. `maintenance`: always serve the 503 page. `proxy_protocol`: v1 or v2, as in PortConfig.
+    - `hostnames_from`: a URL of the service that lists more hostnames, which are served like `host`.
     - `haproxy_config`: HAProxy configuration lines for the service's backend; admins only.
     """
 
@@ -99,6 +100,7 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     cors_max_age: Plain[int] = 0
     deny: Connects[list[str]] = []
     client_ca: Annotated[str, Policy(rule=Rule.REFERENCE, effect=Effect.CONNECTS)] = ""
+    hostnames_from: Annotated[str, Policy(rule=Rule.HOSTNAME_LIST, effect=Effect.CONNECTS, mask=Mask.URL_QUERY)] = ""
 
     @property
     def host_path(self) -> str:
@@ -107,6 +109,32 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     @property
     def url(self) -> str:
         return f"{'http' if self.tls == TLS_OFF else 'https'}://{self.host_path}"
+
+
+class HostnameListStatus(Spec, frozen=True, kw_only=True):
+    """Holds the outcome of polling a service's `hostnames_from`.
+
+    `digest` identifies the stored entries, and is empty while they are incomplete. `error` is that of the last poll. Each commit
+    of a poll increments `generation`, so that a slower concurrent poll cannot store an older list.
+    """
+
+    digest: str = ""
+    error: str = ""
+    generation: int = 0
+
+
+class ListedHostname(Object, frozen=True, kw_only=True):
+    """Stores one entry of a service's `hostnames_from`. `hostname` is normalized, unless the entry is not a hostname.
+
+    `is_bulk` means that one poll added it with many others, as in an import.
+    Only manager/loops/listed_hostnames.py writes `is_served` and `ignored_reason`. Neither is set until it has decided.
+    """
+
+    service_id: str
+    hostname: str
+    is_bulk: bool = False
+    is_served: bool = False
+    ignored_reason: str = ""
 
 
 class ProxyListenConfig(Spec, frozen=True, kw_only=True):
@@ -158,6 +186,22 @@ class ChallengeRecord(Spec, frozen=True, kw_only=True):
     removal_failures: int = 0
 
 
+class CertificateListing(Spec, frozen=True, kw_only=True):
+    """Marks the certificate of a listed hostname, which has no other names.
+
+    - `is_bulk`: that of the entry for which it was created.
+    - `unused_since`: when the proxies stopped serving the name, or None while they do.
+    - `is_probed`, `dns_problem`: whether the leader has probed the name, and why it does not seem to reach the cluster.
+    - `first_issued_at`: the start of the first chain from its current CA. Renewals do not count against the weekly limit.
+    """
+
+    is_bulk: bool = False
+    unused_since: datetime | None = None
+    is_probed: bool = False
+    dns_problem: str = ""
+    first_issued_at: datetime = EPOCH
+
+
 class WebCertificate(Object, frozen=True, kw_only=True):
     """Stores an issued or requested ACME certificate. Only the leader writes it (manager/controllers/certificates).
 
@@ -172,7 +216,9 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     - `is_dns_slow`: no valid chain exists and the records are late, so other hostnames no longer wait for this certificate.
     - `is_deferred`: a development node places no first order, because the hostnames do not reach it.
     - `is_requested`: a user has requested the next order, which is therefore not deferred.
-    - `preview_group`, `ordered_at`: only for previews, the group whose budget it counts against, and when its last order started.
+    - `preview_group`: only for previews, the group whose budget it counts against.
+    - `listing`: only for a name from a route's `hostnames_from`.
+    - `ordered_at`: only for those two kinds, when the last order started.
     - `dashboard_domain_id`: only for the dashboard's certificate, the `DashboardDomain.id`.
     - `sealed_dashboard_key`: its key, which never leaves the managers. Its `sealed_key` encrypts no bytes.
     """
@@ -198,6 +244,7 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     is_requested: bool = False
     dashboard_domain_id: str = ""
     sealed_dashboard_key: bytes = b""
+    listing: CertificateListing | None = None
 
     @property
     def active_records(self) -> list[ChallengeRecord]:
@@ -221,7 +268,7 @@ class WebConfig(Spec, frozen=True, kw_only=True):
     - `binding`, `sealed_binding_key`: the key ID and key for external account binding.
     - `dns`, `sealed_dns`: the DNS-01 provider and its encrypted settings.
     - `trusted`: the networks of front proxies that are trusted to report the client address, by the PROXY protocol if
-      `proxy_protocol` is set.
+      `proxy_protocol` is set. `trusted_headers`: further X-Forwarded-* headers that they set.
     - `health_port`: the port of every node's health URL, or 0. `opens_health_port`: version 0.8.0 or later has set it, which is
       the consent to open it in the nodes' firewalls.
     - `traefik`: Traefik labels also define routes.
@@ -238,6 +285,7 @@ class WebConfig(Spec, frozen=True, kw_only=True):
     dns: str = ""
     sealed_dns: Masked[bytes] = b""
     trusted: list[str] = []
+    trusted_headers: list[str] = []
     proxy_protocol: bool = False
     health_port: int = 0
     opens_health_port: bool = False

@@ -5,10 +5,12 @@ Compose files can also use a map: {to: offsite, every: 6h, keep: {last: 8, daily
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from common.notation.fields import parse_int_field
+from common.notation.times import parse_duration_with_days
 from common.notation.units import parse_duration
 
 if TYPE_CHECKING:
@@ -45,15 +47,22 @@ def format_backup_label(value: Mapping[str, Any] | str | bool) -> str:
             )
         settings = ({"every": value["every"]} if value.get("every") else {}) | keep
         text = " ".join([str(value.get("to") or ""), *(f"{name}={setting}" for name, setting in settings.items())])
+    text = _convert_days(text)
     parse_backup_schedule(text)
     return text
+
+
+def _convert_days(text: str) -> str:
+    """Write an interval such as 1d in seconds. The label keeps to Go's notation, which managers of every release parse."""
+    return re.sub(r"(?<= every=)[0-9.]+d\S*", lambda match: f"{parse_duration_with_days(match[0]) // 10**9}s", text)
 
 
 def parse_schedule_options(
     target: str, every: str = DEFAULT_BACKUP_INTERVAL, keep: Iterable[str] = ()
 ) -> BackupSchedule:
     """Parse the arguments of `shoal cluster backup-schedule set`. Raises ValueError."""
-    return parse_backup_schedule(" ".join([target, f"every={every}", *",".join(keep).split(",")]))
+    text = " ".join([target, f"every={every}", *",".join(keep).split(",")])
+    return parse_backup_schedule(_convert_days(text))
 
 
 def format_retention(keep: Mapping[str, int]) -> str:

@@ -36,6 +36,7 @@ ROUTE_SETTINGS = {  # name → (API field of WebRoute, value type)
     "redirect": ("Redirect", TEXT),
     "redirect_permanent": ("RedirectPermanent", BOOLEAN),
     "redirect_from": ("Also", STRING_LIST),
+    "hostnames_from": ("HostnamesFrom", TEXT),
     "headers": ("Headers", PAIRS),
     "request_headers": ("RequestHeaders", PAIRS),
     "hsts": ("HSTS", BOOLEAN),
@@ -63,7 +64,14 @@ ROUTE_SETTINGS = {  # name → (API field of WebRoute, value type)
     "haproxy_config": ("Raw", LINES),
 }
 # Labels cannot define these settings, because permission checks cover only the spec's fields.
-_SPEC_ONLY_SETTINGS = ("certificate", "client_ca", "basic_auth_secret", "error_pages", "haproxy_config")
+_SPEC_ONLY_SETTINGS = (
+    "certificate",
+    "client_ca",
+    "basic_auth_secret",
+    "error_pages",
+    "haproxy_config",
+    "hostnames_from",
+)
 WEB_LABEL = "shoal.web"  # comma-separated routes; options are shoal.web.port, shoal.web.headers.NAME, …
 _SCHEMES = {"http://": "off", "https://": ""}
 
@@ -74,7 +82,10 @@ def parse_web_route(text: str) -> dict[str, Any]:
     scheme = next((prefix for prefix in _SCHEMES if address.lower().startswith(prefix)), "")
     host_port, slash, path = address[len(scheme) :].partition("/")
     host, colon, port = host_port.partition(":")
-    if not host or (colon and not port.isdecimal()) or "//" in path or any(c in address for c in " ,?#@"):
+    if character := next((each for each in address if each in " ,?#@"), ""):
+        name = "a space" if character == " " else repr(character)
+        raise ValueError(f"invalid web route {text!r}: expected HOST[:PORT][/PATH], which cannot contain {name}")
+    if not host or (colon and not port.isdecimal()) or "//" in path:
         raise ValueError(
             f"invalid web route {text!r}: expected HOST[:PORT][/PATH], such as shop.example.com:8000/api, where PORT is the container port"
         )

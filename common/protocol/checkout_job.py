@@ -26,3 +26,5 @@ class CheckoutJob(TypedDict):
     finds_variables: NotRequired[bool]  # and its variables
     compose_files: NotRequired[str]  # replaces the stored COMPOSE_FILE in that report
     confirmed_commit: NotRequired[str]  # no check stops this commit
+    verifies_builds: NotRequired[bool]  # see DeployCommitRequest
+    rebuild: NotRequired[dict[str, str] | None]  # the JSON form of a RebuildRequest

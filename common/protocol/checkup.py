@@ -17,12 +17,14 @@ from common.model.node import NodeCheckFailure
 from common.protocol.doctor import FORWARDING_BLOCKED, NetworkDifference
 
 CHECKUP_PATH = "/shoal/v1/checkup"  # on the daemon's socket
+REPAIR_PATH = "/shoal/v1/repair"  # likewise; a checkup that also fixes what is safe to fix
 CLUSTER_CHECKUP_PATH = "/shoal/v1/cluster-checkup"  # on the manager's socket
 STOP_IMPACT_PATH = "/shoal/v1/absence"  # on the manager's socket, followed by a node
 
 ERROR, WARNING, UNKNOWN, REPAIRED = LEVELS = ("error", "warning", "unknown", "repaired")  # most severe first
 MEMBERSHIP = "membership"  # topic of problems that disconnect a node from its cluster
 PROGRAMS = "programs"  # topic of missing programs, with which `cluster create` ends
+LOW_DISK_PREFIX = "the file system of "  # starts the text about a data disk with little free space
 _DAY = 86400.0
 # seconds; same threshold as packaging/monitoring, reduced for short-lived certificates
 _EXPIRY_WARNING_PERIOD = 30 * _DAY
@@ -47,7 +49,7 @@ class DoctorFinding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CheckupRequest(EngineSpec, frozen=True, kw_only=True):
-    """Requests a checkup. With `repair`, problems that are safe to fix are fixed.
+    """Requests a checkup. Only a daemon sets `repair`, to pass a request at REPAIR_PATH on to a manager.
 
     With `data_path_nodes` (names or IDs), only the data path between those nodes and others is tested.
     """

@@ -14,7 +14,7 @@ REPOSITORY_DEPLOY_PATH = "/shoal/v1/repository/deploy"  # also on the managers' 
 
 CHANGED_HOST_KEY_ADVICE = (
     "if this is expected, run `shoal stack follow --stop STACK`, and follow the repository again "
-    "with all its flags, including any --user, without which commits have the admin role"
+    "with all its flags, including any --user or --admin"
 )
 
 
@@ -36,11 +36,21 @@ class PollRepositoryResponse(Spec, frozen=True, kw_only=True):
     known_hosts: str = msgspec.field(name="Hosts", default="")
 
 
+class RebuildRequest(Spec, frozen=True, kw_only=True):
+    """Names the compose key and the deployed `digest` of a service, and the `commit` to build it from, or "" for the latest one."""
+
+    service: str
+    digest: str
+    commit: str = ""
+
+
 class DeployCommitRequest(Spec, frozen=True, kw_only=True):
     """Requests one attempt of a build, with the permissions of `caller`. `credentials` is an X-Registry-Config header.
 
     With `finds_name`, the daemon only reports the name of the project, or its compose files if `finds_files` is set too.
     `finds_variables` adds the variables to the files. Both are then read as if `compose_files` were the stored COMPOSE_FILE.
+    With `verifies_builds`, even unchanged images are built, to prove that `caller` is allowed to.
+    With `rebuild`, it only builds that service on its current base images, and reports the `digest`.
     """
 
     repository: PollRepositoryRequest
@@ -52,6 +62,8 @@ class DeployCommitRequest(Spec, frozen=True, kw_only=True):
     finds_variables: bool = False
     compose_files: str = ""
     confirmed_commit: str = ""  # see StackBuild
+    verifies_builds: bool = False
+    rebuild: RebuildRequest | None = None
 
 
 class ProjectVariable(Spec, frozen=True, kw_only=True):
@@ -83,6 +95,7 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     author: str = ""  # of the commit in `source`
     log: str = ""
     builds_images: bool = False
+    digest: str = ""  # the result of a rebuild
     keeps_checkout: bool = False  # for the daemon
     project_name: str = ""
     files: list[str] = []

@@ -43,11 +43,11 @@ class ImageWaitReport(Spec, frozen=True, kw_only=True, omit_defaults=False):
 class NodeDataReport(DataLossWarnings, frozen=True, kw_only=True, omit_defaults=False):
     """`unique_blobs` counts the registry blobs that no other ready node has. `syncing_targets` names the backup
     targets whose other nodes are still receiving its backups. `moving_volumes` names those that the requested drain has yet to move.
-    `platform_stops` has a warning for each service that a drain would stop for its platform.
+    `drain_stops` has a warning for each service that a drain would stop or leave with fewer tasks.
     """
 
     unique_blobs: int = 0
     syncing_targets: list[str] = []
     moving_volumes: list[str] = []
     image_waits: list[ImageWaitReport] = []
-    platform_stops: list[str] = []
+    drain_stops: list[str] = msgspec.field(name="PlatformStops", default_factory=list)

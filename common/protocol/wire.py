@@ -41,6 +41,7 @@ from common.previews import parse_preview_name
 from common.protocol.checkup import DoctorFinding
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
+from common.protocol.log_context import NO_CONTEXT, LogContext
 from common.version import VERSION
 
 PROTOCOL = 1
@@ -169,6 +170,7 @@ class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     probe_token: str = msgspec.field(name="mark", default="")
     thumbprint: str = ""
     trusted: list[str] = []
+    trusted_headers: list[str] = []
     proxy_protocol: bool = False
     accounts: dict[str, bytes] = {}
     pages: dict[str, bytes] = {}
@@ -179,6 +181,14 @@ class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     dashboard_managers: list[str] = []  # the peer addresses to which nodes relay its connections
 
 
+class ServedHostname(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Routes a listed hostname like the service's route that has `hostnames_from`. `pem` is its chain and key, once issued."""
+
+    service_id: str
+    has_tls: bool = False
+    pem: bytes = b""
+
+
 class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Holds the objects that a node needs, by kind and ID. Tasks include their resolved spec, and secrets and configs their data.
 
@@ -187,12 +197,13 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     - `homes`: the placements of volumes whose data is, was or will be on this node. Their `states` show which nodes have
       replicas.
     - `certificates`: the certificates and keys for routes.
+    - `hostnames`: the listed hostnames to serve, by name.
     - `web`: a single object, present once any route, a health port or the dashboard's domain exists.
     - `targets`: by name, the targets of scheduled backups of this node's volumes, and those that this node hosts.
     - `standby`: by stack, the tasks that this node would run after a failover. It only pulls their images.
     - `host_paths`: the keys of the host items whose state the node reports. Those with True come first if not all fit.
 
-    Secrets, registry credentials (`accounts`), certificates and targets are never written to a worker's disk.
+    Secrets, registry credentials (`accounts`), certificates, hostnames and targets are never written to a worker's disk.
     """
 
     tasks: dict[str, Task] = {}
@@ -210,6 +221,7 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     targets: dict[str, Target] = {}
     standby: dict[str, list[Task]] = {}
     host_paths: dict[str, bool] = {}
+    hostnames: dict[str, ServedHostname] = {}
 
 
 class Hello(Message, frozen=True, kw_only=True):
@@ -300,6 +312,7 @@ class LogRequest(Message, frozen=True, kw_only=True):
     details: bool = False
     pattern: str = ""
     archive: ArchiveSelector | None = None
+    context: LogContext = NO_CONTEXT  # of each match
 
 
 class LogCancel(Message, frozen=True, kw_only=True):
@@ -315,7 +328,8 @@ class LogMore(Message, frozen=True, kw_only=True):
 class LogChunk(Message, frozen=True, kw_only=True):
     """Carries log lines as (time, stream, line with newline), where stream 1 is stdout and 2 is stderr.
 
-    `end` closes the request. `lost` means that the connection failed, not the log itself.
+    `end` closes the request. `lost` means that the connection failed, not the log itself. Any other chunk without lines reports
+    that a followed log has no backlog left.
     """
 
     id: str
@@ -399,18 +413,25 @@ UsageSample = tuple[float, int, int]
 
 
 class RouteSample(msgspec.Struct, frozen=True, array_like=True):
-    """Counts a route's responses, of which the `failed` ones have a 5xx status."""
+    """Counts a route's responses, of which the `failed` ones have a 5xx status.
+
+    `failures_by_minute` counts those by the minute of the interval, except maintenance pages and requests that found no task.
+    """
 
     total: int = 0
     failed: int = 0
     latencies: dict[int, int] = {}  # counts by their bucket's upper bound, in milliseconds
+    failures_by_minute: dict[int, int] = {}
 
 
 RouteHistory = dict[int, dict[str, RouteSample]]  # by the start of the interval, and by route
 
 
 class NotableRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Describes a slow or failed request. Its client chose `method` and `path`. The manager sets `node_id`."""
+    """Describes a slow or failed request. Its client chose `method` and `path`. The manager sets `node_id`.
+
+    It is the latest of `count` equal ones since `first_at`. If `path` is empty, their methods and paths differ.
+    """
 
     at: float
     route: str
@@ -422,10 +443,44 @@ class NotableRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tr
     service_id: str
     task_id: str = ""
     node_id: str = ""
+    count: int = 1
+    first_at: float = 0.0  # omitted for a single request
 
     @property
     def has_failed(self) -> bool:
         return self.status >= 500
+
+    @property
+    def earliest_at(self) -> float:
+        return self.first_at or self.at
+
+
+class RequestFilter(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Selects requests by time, by the prefix of their path, and by statuses such as "502" or "5xx"."""
+
+    since: float = 0.0
+    until: float = 0.0
+    path: str = ""
+    statuses: tuple[str, ...] = ()
+
+
+class ResourceLoad(msgspec.Struct, frozen=True, array_like=True):
+    """Holds the average share of a resource that was in use, and a phrase that names its largest consumer."""
+
+    share: float
+    consumer: str = ""
+
+
+class NodeLoad(msgspec.Struct, frozen=True, array_like=True):
+    """Describes a node's load during `seconds`, without page cache, previews and builds.
+
+    `resources` has the keys of `Node.overloads`. `memory_limits` has, by service ID, the average share of its limit that the
+    service's fullest task used, unless that was below RECOVERED_USAGE (common/model/overload.py).
+    """
+
+    seconds: float
+    resources: dict[str, ResourceLoad] = {}
+    memory_limits: dict[str, float] = {}
 
 
 class Usage(Message, frozen=True, kw_only=True):
@@ -439,6 +494,7 @@ class Usage(Message, frozen=True, kw_only=True):
     node: UsageSample
     services: dict[str, UsageSample] = {}
     history: RouteHistory = {}  # the requests since the previous report
+    load: NodeLoad | None = None  # since the previous report; a daemon's first one has neither this nor `history`
 
 
 class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -451,6 +507,24 @@ class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tru
     url: str
     metric: str = ""
     networks: list[str] = []
+
+
+class HostnameListRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Requests the list at a URL of this task. `known_digest` identifies the entries that the manager has."""
+
+    task: str
+    url: str
+    known_digest: str = ""
+
+
+class HostnameListReport(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Holds an `error`, or the differences from the known entries. If the node lacks those, `added` `is_complete` instead."""
+
+    error: str = ""
+    digest: str = ""
+    added: list[str] = []
+    removed: list[str] = []
+    is_complete: bool = False
 
 
 # Orders a stack's releases by the revision's timestamp. The second item is unused, but nodes of 0.8.0 require it.
@@ -471,7 +545,9 @@ class LoadRequest(Message, frozen=True, kw_only=True):
     updating_services: list[str] = []
     history_route: str = ""  # requests what no usage report has included yet
     notable_routes: list[str] = []  # requests their latest slow and failed requests
+    notable_filter: RequestFilter = RequestFilter()
     announces_removal: bool = False  # makes the node fail its health URL
+    hostname_list: HostnameListRequest | None = None
 
 
 class RequestTotals(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -543,6 +619,7 @@ class LoadReport(Message, frozen=True, kw_only=True):
     history: RouteHistory = {}
     notable: list[NotableRequest] | None = None  # None unless requested
     fails_health_url: bool = False  # confirms `announces_removal`
+    hostname_list: HostnameListReport | None = None
 
 
 class Welcome(Message, frozen=True, kw_only=True):

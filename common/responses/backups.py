@@ -3,6 +3,7 @@
 from typing import NotRequired, TypedDict
 
 from common.responses import Timestamp
+from common.responses.nodes import NodeFailureJson
 
 
 class BackupTargetJson(TypedDict):
@@ -38,6 +39,15 @@ class BackupSnapshotJson(TypedDict):
     Tags: list[str]
     Lineage: NotRequired[str]
     Epoch: NotRequired[int | None]
+    Size: NotRequired[int | None]
+    StoredOn: NotRequired[list[str]]
+
+
+class BackupListingJson(TypedDict):
+    """Describes the response of POST /volumes/snapshots?nodes=1."""
+
+    Snapshots: list[BackupSnapshotJson]
+    Unreachable: list[NodeFailureJson]
 
 
 class RestoreIdJson(TypedDict):

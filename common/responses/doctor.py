@@ -12,7 +12,7 @@ class DoctorFindingJson(TypedDict):
 
 
 class CheckupJson(TypedDict):
-    """Describes the response of POST /checkup."""
+    """Describes the response of POST /checkup and POST /repair."""
 
     nodes: list[str]
     findings: list[DoctorFindingJson]

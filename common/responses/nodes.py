@@ -55,3 +55,11 @@ class ClusterContainersJson(TypedDict):
 
     Containers: list[dict[str, Any]]
     Warnings: list[str]
+
+
+class NodeFailureJson(TypedDict):
+    """Names a node that could not be queried, so that a response about the whole cluster lacks its part."""
+
+    ID: str
+    Node: str
+    Reason: str

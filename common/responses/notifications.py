@@ -39,6 +39,13 @@ class ReceiverJson(TypedDict):
     LastSuccessAt: NotRequired[Timestamp]
 
 
+class CreatedReceiverJson(TypedDict):
+    """Describes the response of POST /cluster/receivers."""
+
+    ID: str
+    Warnings: NotRequired[list[str]]
+
+
 class ReceiverTestJson(TypedDict):
     """Describes the response of POST /cluster/receivers/{name}/test."""
 

@@ -60,6 +60,7 @@ class Plan(TypedDict):
     Name: str
     Changed: bool
     Steps: list[Step]
+    ID: NotRequired[str]  # of a dry run; the request that confirms it passes it as `plan`
     Revision: NotRequired[int]
     Notes: NotRequired[list[str]]
     Stops: NotRequired[list[str]]

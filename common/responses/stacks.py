@@ -84,6 +84,7 @@ class GitOpsSourceJson(TypedDict, total=False):
     User: str
     Timeout: int
     ExplicitPath: bool
+    Role: str
 
 
 class StackJson(TypedDict):

@@ -3,6 +3,7 @@
 from typing import Any, NotRequired, TypedDict
 
 from common.responses import Timestamp
+from common.responses.image_updates import UpgradeJson
 from common.responses.stacks import ServingJson, SourceJson
 
 
@@ -12,6 +13,12 @@ class RestartsJson(TypedDict):
     LastAt: Timestamp
     LastError: str
     CrashLoop: bool
+
+
+class MemoryKillsJson(TypedDict):
+    Count: int
+    LastAt: Timestamp
+    LastCause: str
 
 
 class InterruptionJson(TypedDict):
@@ -38,6 +45,7 @@ class ServiceStatusJson(TypedDict):
     Ready: int
     Desired: int
     Restarts: RestartsJson | None
+    MemoryKills: NotRequired[MemoryKillsJson | None]  # managers of 0.8.0 omit it
     LastInterruption: InterruptionJson | None
     URLs: list[str]
     Ports: list[dict[str, Any]]
@@ -85,6 +93,7 @@ class DeployProblemJson(TypedDict):
     Build: int
     Commit: str
     RestrictingUser: str
+    AdminCommand: str
     Warnings: str
 
 
@@ -109,6 +118,7 @@ class ProblemJson(TypedDict):
     Text: str
     Remedy: str
     Cause: NotRequired[CauseJson]
+    Upgrade: NotRequired[UpgradeJson]  # only in the notice of an outdated image
     Alert: NotRequired[AlertKeyJson]  # only with a Cause or a DeployProblem
 
 

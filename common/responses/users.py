@@ -30,6 +30,7 @@ class UserJson(TypedDict):
     CertificateState: NotRequired[CertificateState]
     NamedTokens: NotRequired[list[str]]  # the names of those that have not expired
     RemovalWarnings: NotRequired[list[str]]  # only with the query `dependents=1`
+    Stops: NotRequired[list[str]]  # likewise: the harms of removing or demoting this user and those in the query `with`
 
 
 class CredentialJson(TypedDict):

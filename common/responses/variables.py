@@ -17,6 +17,13 @@ class VariableJson(TypedDict):
     InheritedFrom: NotRequired[str]  # the group of a preview
 
 
+class UndeployedVariablesJson(TypedDict):
+    """Describes an item of GET /cluster/undeployed-variables."""
+
+    Stack: str
+    Count: int
+
+
 class EnvImportJson(TypedDict):
     """Describes the response of POST /cluster/stacks/{name}/variables/import. It has plain keys, and no values."""
 

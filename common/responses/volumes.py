@@ -1,8 +1,9 @@
 """Declares the responses about the cluster's volumes."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from common.responses import Timestamp
+from common.responses.nodes import NodeFailureJson
 
 
 class PendingChoiceJson(TypedDict):
@@ -12,16 +13,18 @@ class PendingChoiceJson(TypedDict):
 
 
 class VolumeNodeJson(TypedDict):
+    ID: str
     Name: str
     State: str
 
 
 class VolumeReplicaJson(TypedDict):
-    """`Taken` is the time of the replica's snapshot, or None during the initial sync."""
+    """`Taken` is the time of the replica's snapshot, or None during the initial sync. An `Outdated` one does not count."""
 
     Node: str
     State: str
     Taken: Timestamp | None
+    Outdated: NotRequired[bool]
 
 
 class SetAsideVolumeJson(TypedDict):
@@ -81,15 +84,55 @@ class ComposeEntryJson(TypedDict):
 
 
 class ClusterVolumeJson(VolumePlacementJson):
-    """Describes an item of GET /cluster/volumes. `Home` names the primary node, or is ""."""
+    """Describes an item of GET /cluster/volumes. `Home` names the primary node, or is "".
+
+    `Removing` names the nodes on which a requested removal is pending.
+    """
 
     Name: str
     Home: str
     Nodes: list[VolumeNodeJson]
     Services: list[str]
+    Removing: NotRequired[list[str]]
 
 
 class VolumeWithEntryJson(ClusterVolumeJson):
     """Describes an item of GET /cluster/volumes?entries=1."""
 
     BackupEntry: ComposeEntryJson | None
+
+
+class MountingContainerJson(TypedDict):
+    """`Service` is empty for a standalone container. For one that the user is not allowed to see, only `Node` is set."""
+
+    ID: str
+    Name: str
+    Node: str
+    ServiceID: str
+    Service: str
+
+
+class SurveyedVolumeJson(VolumeWithEntryJson):
+    """Adds the nodes' current reports. `Anonymous` marks a volume that the managers do not list.
+
+    `MeasuredAt` is the time of `Size`, if known. `BackupNodes` has the IDs of the nodes on which the caller can back the volume up.
+    """
+
+    Anonymous: bool
+    Containers: list[MountingContainerJson]
+    MeasuredAt: Timestamp | None
+    SetAsideAt: Timestamp | None
+    BackupNodes: list[str]
+
+
+class VolumeSurveyJson(TypedDict):
+    """Describes the response of GET /cluster/volumes?nodes=1."""
+
+    Volumes: list[SurveyedVolumeJson]
+    Unreachable: list[NodeFailureJson]
+
+
+class PendingRemovalJson(TypedDict):
+    """Describes the response of DELETE /cluster/volumes/{name} if a node still has the volume."""
+
+    Pending: str

@@ -1,7 +1,7 @@
 """Declares the responses about routes and their certificates."""
 
 from collections.abc import Mapping
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from common.responses import Timestamp
 
@@ -33,6 +33,22 @@ class RouteJson(TypedDict):
     Nodes: Mapping[str, object]
 
 
+class ListedHostnameJson(TypedDict):
+    """Describes one name from `hostnames_from`. `State` is active, pending, failed or ignored. `Until` is its certificate's expiry."""
+
+    Hostname: str
+    State: str
+    Reason: str
+    Until: Timestamp | None
+
+
+class HostnameListJson(TypedDict):
+    """Describes the response of GET /cluster/services/{id}/hostnames. `Error` is that of the last poll."""
+
+    Error: str
+    Hostnames: list[ListedHostnameJson]
+
+
 class WebSettingsJson(TypedDict):
     """Describes the response of GET /cluster/web/settings."""
 
@@ -42,6 +58,7 @@ class WebSettingsJson(TypedDict):
     Binding: str
     DNS: str
     Trusted: list[str]
+    TrustedHeaders: list[str]
     ProxyProtocol: bool
     HealthPort: int
     Labels: str
@@ -78,7 +95,11 @@ class RouteHistoryJson(TypedDict):
 
 
 class NotableRequestJson(TypedDict):
+    """Describes the latest of `Count` equal requests. If `Path` is empty, their methods and paths differ."""
+
     Time: Timestamp
+    FirstTime: NotRequired[Timestamp]  # since 0.9.0, as are the counts
+    Count: NotRequired[int]
     Route: str
     Method: str
     Path: str
@@ -94,4 +115,5 @@ class NotableRequestsJson(TypedDict):
     """Describes the response of GET /cluster/web/requests. `Missing` names the nodes that are unreachable or too old."""
 
     Requests: list[NotableRequestJson]
+    Total: NotRequired[int]
     Missing: list[str]

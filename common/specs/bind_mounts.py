@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING
 
-from common.model import TaskSpec
-from common.model.shared import Mount
+if TYPE_CHECKING:  # `up` uses this module, and must not load the model
+    from common.model import TaskSpec
+    from common.model.shared import Mount
 
 # These paths, and everything below them, give access to the host itself and do not hold a service's data. Many files mount them
 # without `:ro`.
@@ -17,6 +19,7 @@ _SYSTEM_PATHS = (
 )  # fmt: skip
 _PROGRAM_DIRECTORIES = ("/bin", "/lib", "/lib64", "/sbin", "/usr", "/usr/bin", "/usr/lib")  # every node has its own
 _DATA_IN_SYSTEM_PATHS = ("/dev/shm/", "/run/media/")
+_MONITORED_PATHS = ("/", "/proc", "/run", "/var/run")
 
 
 def writable_host_paths(template: TaskSpec) -> dict[str, str]:
@@ -41,6 +44,12 @@ def read_only_host_paths(template: TaskSpec) -> list[str]:
 def reported_host_paths(template: TaskSpec) -> list[str]:
     """Return the read-only host paths whose state the nodes report. A templated path differs for each task."""
     return [path for path in read_only_host_paths(template) if "{{" not in path]
+
+
+def monitors_host(template: TaskSpec) -> bool:
+    """Return whether the task mounts a whole directory that shows its node's disks, processes or containers."""
+    mounts = template.container_spec.mounts if template.container_spec else ()
+    return any(mount_host_path(mount) in _MONITORED_PATHS for mount in mounts)
 
 
 def is_within(path: str, directories: Iterable[str]) -> bool:

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from difflib import get_close_matches
 
 _MAX_WORD_LENGTH = 40  # comparing longer words is slow
+
+
+def most_similar(word: str, candidates: Collection[str], cutoff: float = 0.6) -> list[str]:
+    """Return the best candidate whose similarity, from 0 to 1, reaches `cutoff`. The list is empty if there is none."""
+    import difflib  # only errors need it
+
+    return difflib.get_close_matches(word, candidates, n=1, cutoff=cutoff)
 
 
 def closest_match(word: str, candidates: Collection[str]) -> str:
     """Return the closest word in `candidates`, or "" if none is close. Case and the difference between _ and - are ignored."""
     folded = {_normalize(name): name for name in candidates}
     word = _normalize(word[:_MAX_WORD_LENGTH])
-    matches = get_close_matches(word, folded, 1) or [name for name in folded if sorted(name) == sorted(word)]
+    matches = most_similar(word, folded) or [name for name in folded if sorted(name) == sorted(word)]
     return folded[matches[0]] if matches else ""
 
 

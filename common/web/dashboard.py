@@ -5,6 +5,8 @@ The files are read once, so a page keeps getting a consistent set while another 
 
 from __future__ import annotations
 
+import asyncio
+import gzip
 import mimetypes
 import os
 from collections.abc import Iterator, Mapping
@@ -61,18 +63,34 @@ async def add_security_headers(request: web.Request, response: web.StreamRespons
     response.headers.update(SECURITY_HEADERS)
 
 
-def static_file_response(files: Mapping[str, bytes], name: str) -> web.Response:
-    """Serve one of `files`, or the index page if `name` is empty. Raises NotFound."""
-    name = name or _INDEX_FILE
-    if name not in files:
-        raise NotFound(f"dashboard file {name} not found")
-    content_type = mimetypes.guess_type(name)[0] or "application/octet-stream"
-    response = web.Response(body=files[name], content_type=content_type)
-    response.headers["Cache-Control"] = (
-        "max-age=31536000, immutable" if name.startswith("assets/") else "no-cache"  # asset names contain a digest
-    )
-    response.enable_compression()
-    return response
+class StaticFiles:
+    """Serves `files`. Each is compressed once, in another thread, when the first client accepts that."""
+
+    def __init__(self, files: Mapping[str, bytes]) -> None:
+        self.files = files
+        self._compressed: dict[str, asyncio.Future[bytes]] = {}
+
+    async def respond(self, request: web.Request, name: str) -> web.Response:
+        """Serve a file, or the index page if `name` is empty. Raises NotFound."""
+        name = name or _INDEX_FILE
+        if name not in self.files:
+            raise NotFound(f"dashboard file {name} not found")
+
+        content_type = mimetypes.guess_type(name)[0] or "application/octet-stream"
+        response = web.Response(body=self.files[name], content_type=content_type)
+        is_named_by_digest = name.startswith("assets/")
+        response.headers["Cache-Control"] = "max-age=31536000, immutable" if is_named_by_digest else "no-cache"
+        response.headers["Vary"] = "Accept-Encoding"
+
+        if "gzip" in request.headers.get("Accept-Encoding", "").lower():
+            response.body = await self._compress(name)
+            response.headers["Content-Encoding"] = "gzip"
+        return response
+
+    async def _compress(self, name: str) -> bytes:
+        if name not in self._compressed:
+            self._compressed[name] = asyncio.get_running_loop().run_in_executor(None, gzip.compress, self.files[name])
+        return await asyncio.shield(self._compressed[name])
 
 
 def redirect_to_dashboard() -> web.Response:

@@ -17,7 +17,7 @@ _CROSS_ORIGIN_SITES = frozenset({"cross-site", "same-site"})  # Sec-Fetch-Site v
 def check_origin(headers: Mapping[str, str]) -> None:
     """Raise Forbidden for a request from another origin. Clients other than browsers send no Origin and are allowed."""
     origin, host = headers.get("Origin"), headers.get("Host", "")
-    foreign = origin is not None and urlsplit(origin).netloc.lower() != host.lower()
+    foreign = origin is not None and origin.partition("://")[2].lower() != host.lower()
     if foreign or headers.get("Sec-Fetch-Site") in _CROSS_ORIGIN_SITES:
         raise Forbidden(f"cross-origin requests are not allowed (Origin: {origin or 'not set'})")
 

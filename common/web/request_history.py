@@ -5,12 +5,9 @@ Percentiles cannot be merged, so latencies stay histograms until a response is b
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
-from common.protocol.wire import NotableRequest, RouteSample
-
-MAX_LISTED_REQUESTS = 50  # slow ones, and as many failed ones
+from common.protocol.wire import RouteSample
 
 
 def add_route_samples(totals: dict[str, RouteSample], samples: Mapping[str, RouteSample]) -> None:
@@ -19,9 +16,19 @@ def add_route_samples(totals: dict[str, RouteSample], samples: Mapping[str, Rout
         if before is None:
             totals[route] = sample
             continue
-        latencies = Counter(before.latencies)
-        latencies.update(sample.latencies)
-        totals[route] = RouteSample(before.total + sample.total, before.failed + sample.failed, dict(latencies))
+        totals[route] = RouteSample(
+            total=before.total + sample.total,
+            failed=before.failed + sample.failed,
+            latencies=_add_counts(before.latencies, sample.latencies),
+            failures_by_minute=_add_counts(before.failures_by_minute, sample.failures_by_minute),
+        )
+
+
+def _add_counts(first: Mapping[int, int], second: Mapping[int, int]) -> dict[int, int]:
+    sums = dict(first)
+    for key, count in second.items():
+        sums[key] = sums.get(key, 0) + count
+    return sums
 
 
 def latency_percentile(sample: RouteSample, percent: int) -> float | None:
@@ -33,16 +40,3 @@ def latency_percentile(sample: RouteSample, percent: int) -> float | None:
         if covered * 100 >= timed * percent:
             return bound / 1000
     return None
-
-
-def select_latest_requests(
-    requests: Iterable[NotableRequest], limit: int = MAX_LISTED_REQUESTS
-) -> list[NotableRequest]:
-    """Return up to `limit` slow and `limit` failed requests, newest first. Neither kind displaces the other."""
-    counts: Counter[bool] = Counter()
-    selected = []
-    for request in sorted(requests, key=lambda request: request.at, reverse=True):
-        counts[request.has_failed] += 1
-        if counts[request.has_failed] <= limit:
-            selected.append(request)
-    return selected

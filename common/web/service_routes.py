@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -26,7 +27,9 @@ PRIVATE_TLDS = (
     "localhost",
     "internal",
 )
+_COUNTRY_SUFFIX_LABELS = ("ac", "co", "com", "edu", "gov", "ne", "net", "or", "org")
 PROBE_SCHEME_HEADER = "x-shoal-scheme"  # in the response to a probe: whether the proxy took it for http or https
+DASHBOARD_PROBE_SCHEME = "dashboard"  # its value if the dashboard's domain has responded
 CLUSTER_PROBE_PATH = (
     "/.well-known/acme-challenge/shoal"  # front proxies pass this HTTP path through, like ACME challenges
 )
@@ -170,6 +173,14 @@ def route_hostnames(routes: Iterable[WebRoute]) -> set[str]:
     return {name for route in routes for name in (route.host, *route.redirect_from)}
 
 
+def login_hostnames(routes: Iterable[WebRoute]) -> Iterator[str]:
+    """Yield the hostnames in `forward_auth`. The proxy sends those requests to a route if one has the hostname."""
+    for route in routes:
+        with suppress(ValueError):  # validation reports it
+            if route.login and (hostname := urlsplit(route.login).hostname):
+                yield hostname
+
+
 def is_localhost_name(host: str) -> bool:
     return host.rpartition(".")[2] == "localhost"
 
@@ -194,4 +205,15 @@ def acme_hostnames(routes: Iterable[WebRoute]) -> list[str]:
 
 def covers_hostname(certified: Collection[str], name: str) -> bool:
     """Return whether a certificate for the names in `certified` is valid for `name`, directly or by wildcard."""
-    return name in certified or f"*.{name.partition('.')[2]}" in certified
+    return name in certified or covering_wildcard(name) in certified
+
+
+def covering_wildcard(name: str) -> str:
+    return "*." + name.partition(".")[2]
+
+
+def registered_domain(name: str) -> str:
+    """Approximate the registered domain, the unit of CA rate limits. Of longer public suffixes, it knows only those like co.uk."""
+    labels = name.split(".")
+    has_long_suffix = len(labels) > 2 and len(labels[-1]) == 2 and labels[-2] in _COUNTRY_SUFFIX_LABELS
+    return ".".join(labels[-3:] if has_long_suffix else labels[-2:])

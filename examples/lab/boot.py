@@ -108,11 +108,6 @@ def mount_cgroups(hierarchies: list[list[str]]) -> None:
     if os.path.exists(f"{top}/cgroup.controllers"):
         os.mkdir(f"{top}/init")
         write_text(f"{top}/init/cgroup.procs", str(os.getpid()))
-        for one in read_text(f"{top}/cgroup.controllers").split():
-            try:
-                write_text(f"{top}/cgroup.subtree_control", f"+{one}")
-            except OSError:  # some controllers cannot be delegated on every system
-                continue
 
 
 def main(name: str, disk: str, disks: str, code: str, hosts: str, cgroups: str) -> None:

@@ -46,6 +46,16 @@ class LabCgroup:
                 if mount == self.hierarchies.v1.get("cpuset"):
                     _inherit_cpuset(above)
 
+    def enable_controllers(self) -> None:
+        """Let a booted host's containers have limits on v2. The parent of its init process must move to the leaf first."""
+        if self.hierarchies.version != 2:
+            return
+        top = self.cgroup.controller_dir("pids")
+        for pid in read_cgroup_file(top / "cgroup.procs").split():
+            with contextlib.suppress(ProcessLookupError):
+                (top / "init/cgroup.procs").write_text(pid)
+        _delegate_controllers(top)
+
     def wrap_command(self, *command: str, leaf: bool = True) -> list[str]:
         """Return a command line that runs `command` in the cgroup. The child moves itself, so no other process is moved."""
         files = " ".join(shlex.quote(str(file)) for file in self.procs_files(leaf=leaf))

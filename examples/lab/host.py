@@ -167,6 +167,7 @@ class Host:
         enter = ["nsenter", f"--target={rack.pid}", "--mount", "--net", "--pid", "--", *inside]
         init = spawn_detached(self.group.wrap_command(*enter, leaf=False), self.folder / "boot.log")
         init.save(self.folder / "init.json")
+        self.group.enable_controllers()
         self.lab.rack.connect_host(self.address, init)
         self.lab.wires.reapply()
         if self._nat_script.exists():

@@ -19,8 +19,8 @@ from common.volume_inheritance import can_inherit
 from manager.api.base import Endpoints
 from manager.registry.consumers import find_registry_consumers
 from manager.state.images.image_needs import classify_image_need
-from manager.state.lookup import find_object
-from manager.state.references import STORED_RESOURCE_TYPES, Reference, find_references, is_tag_needed
+from manager.state.lookup import find_object, node_name
+from manager.state.references import STORED_RESOURCE_TYPES, Reference, ReferenceReason, find_references, is_tag_needed
 from manager.state.removal.preview_objects import is_image_name_kept
 from manager.state.volumes.removed_services import can_removed_service_inherit
 from manager.state.volumes.slot_volumes import find_volume_heir
@@ -38,6 +38,7 @@ class ReferencesApi(Endpoints):
     async def list(self, request: web.Request) -> web.Response:
         """List the services, stacks and preview groups that need a resource. `kind` and `name` narrow the list.
 
+        With `containers`, also list the standalone containers that are attached to a network, on any node.
         With `registry`, list only those that would lose their image if `name` were removed from the cluster's registry.
         """
         kind = request.query.get("kind", "")
@@ -48,7 +49,11 @@ class ReferencesApi(Endpoints):
             image = parse_reference(name)
             consumers = find_registry_consumers(view, image.path, image.digest or image.tag)
             return http.json_response(_holders_json("image", name, consumers))
-        return http.json_response(await asyncio.to_thread(_references_json, view, kinds, name))
+
+        listed = await asyncio.to_thread(_references_json, view, kinds, name)
+        if http.query_bool(request, "containers") and "network" in kinds:
+            listed += await asyncio.to_thread(_attached_containers_json, view, name)
+        return http.json_response(listed)
 
 
 class PruneCheckApi(Endpoints):
@@ -70,6 +75,23 @@ def _references_json(view: StoreView, kinds: Iterable[ResourceKind], name: str) 
         for kind in kinds
         for resource in _select_resources(view, kind, name)
         for holder in _holders_json(kind, resource, find_references(view, kind, resource))
+    ]
+
+
+def _attached_containers_json(view: StoreView, name: str) -> list[ReferenceJson]:
+    networks = set(_select_resources(view, "network", name))
+    return [
+        {
+            "ResourceKind": "network",
+            "Resource": container.network_id,
+            "Kind": "container",
+            "ID": container.container_id,
+            "Name": f"{container.container_id[:12]} on {node_name(node)}",
+            "Reason": ReferenceReason.RUNNING,
+        }
+        for node in view.all(Node)
+        for container in node.attached_containers
+        if container.network_id in networks
     ]
 
 

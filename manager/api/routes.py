@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from manager.api.access.audit import AuditApi
+from manager.api.access.audit import AccessReportApi, AuditApi
 from manager.api.access.tokens import UserTokensApi
 from manager.api.access.users import UsersApi
 from manager.api.backups.backup_targets import BackupTargetsApi
@@ -18,6 +18,7 @@ from manager.api.cluster.swarm import SwarmApi
 from manager.api.data_path.encryption import EncryptionApi
 from manager.api.images.build_platforms import BuildPlatformsApi
 from manager.api.images.image_builds import ImageBuildsApi
+from manager.api.images.image_check import ImageCheckApi
 from manager.api.images.old_builds import OldBuildsApi
 from manager.api.images.registry import RegistryApi
 from manager.api.images.repository_owner import RepositoryOwnerApi
@@ -59,6 +60,7 @@ from manager.api.volumes.volume_losses import VolumeLossesApi
 from manager.api.volumes.volume_restores import VolumeRestoresApi
 from manager.api.volumes.volumes import VolumesApi
 from manager.api.web.dashboard_domain import DashboardDomainApi
+from manager.api.web.listed_hostnames import ListedHostnamesApi
 from manager.api.web.maintenance import MaintenanceApi
 from manager.api.web.web import WebRoutesApi
 from manager.context import Context
@@ -75,6 +77,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         CanaryApprovalApi,
         ServiceStartStopApi,
         MaintenanceApi,
+        ListedHostnamesApi,
         SyncedFilesApi,
         JobRunsApi,
         ServicePlanApi,
@@ -84,6 +87,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         ConfigsApi,
         StacksApi,
         ImageBuildsApi,
+        ImageCheckApi,
         BuildPlatformsApi,
         StackBuildsApi,
         SelectionApi,
@@ -109,6 +113,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         RepositoryOwnerApi,
         ClusterWatchApi,
         AuditApi,
+        AccessReportApi,
         UsersApi,
         UserTokensApi,
         UsageHistoryApi,
@@ -144,5 +149,6 @@ def peer_routes(context: Context) -> list[web.RouteDef]:
         LeaveWarningsApi,
         TaskStartApi,
         RemoteVolumesApi,
+        AccessReportApi,
     )
     return [route for api in apis for route in api(context).routes()]

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.api.filters import QueryFilters
+from common.compose.names import STACK_LABEL
 from common.errors import Conflict, InvalidArgument, VersionConflict
 from common.ids import random_object_id
 from common.model import Config, ConfigSpec, Secret, SecretSpec
@@ -128,6 +129,11 @@ def _file_json(object: Secret | Config) -> dict[str, Any]:
 
 
 def _matches_filters(object: Secret | Config, filters: QueryFilters) -> bool:
+    # `docker stack rm` removes what this filter lists, and fails if the garbage collector was faster.
+    selects_stack = any(label.startswith(f"{STACK_LABEL}=") for label in filters.values("label"))
+    if selects_stack and object.pending_delete:
+        return False
+
     return (
         filters.matches_prefix("id", object.id)
         and filters.matches_prefix("name", object.spec.name)

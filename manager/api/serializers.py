@@ -43,7 +43,7 @@ def object_json(object: Any) -> Json:
 
 def service_json(service: Service, *, defaults: bool = False, wait_reason: str = "", urls: Sequence[str] = ()) -> Json:
     """Serialize a service. `wait_reason` replaces the message of its update status."""
-    raw = to_json(replace(service, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
+    raw = to_json(replace(service, **_INTERNAL_SERVICE_DEFAULTS))
     if service.update_status:
         raw["UpdateStatus"] = _update_status_json(service.update_status, wait_reason)
     raw["Spec"] = service_spec_json(service.spec, service_policy(service) if defaults else None)
@@ -66,15 +66,19 @@ def _update_status_json(status: UpdateStatus, wait_reason: str) -> Json:
 _INTERNAL_SERVICE_FIELDS = (
     *(
         "spec_version",
+        "highest_version",
         "past_templates",
         "past_ports",
         "past_endpoints",
         "forced_out_versions",
         "slot_hostnames",
         "request_failures",
+        "hostname_list",
+        "overloads",
         "update_suspicion",
         "accepted_images",
         "image_copies",
+        "image_updates",
         "salvage",
         "uncopied_volumes",
         "former_services",
@@ -158,6 +162,8 @@ def task_json(view: StoreView, task: Task) -> Json:
             restarts=(),
             consecutive_restarts=0,
             early_completions=0,
+            ordered_after=None,
+            rejected_at=None,
             settled_at=None,
             replaces="",
             node_wait_reason="",
@@ -196,11 +202,17 @@ def node_json(node: Node, error: str = "") -> Json:
         "certified_until": EPOCH,
         "respecified_at": 0,
         "overdue_leader_duties": [],
+        "overloads": {},
     }
     node = replace(node, description=replace(node.description, unchecked_host_paths=None, confirmed_leases=[]))
     if caller.current_caller().role == caller.DEPLOY:  # these include other stacks' routes and paths
         description = replace(
-            node.description, raw_config_errors={}, route_errors={}, suspected_routes={}, host_paths={}
+            node.description,
+            raw_config_errors={},
+            route_errors={},
+            suspected_routes={},
+            routes_at_share=[],
+            host_paths={},
         )
         node = replace(node, description=description)
     raw = to_json(replace(node, attached_containers=[], attachments=[], failed_checks=[], **internal))
@@ -239,6 +251,7 @@ def _description_json(raw: Json) -> Json:
         "IsLeaving",
         "OverdueDuties",
         "FailedChecks",
+        "LargestDiskConsumer",
         "CertificateExpiry",
     ):
         raw.pop(name, None)
@@ -258,6 +271,8 @@ def _task_status_json(view: StoreView, task: Task) -> Json:
     raw.pop("RestoreError", None)
     raw.pop("ReloadError", None)
     raw.pop("LogServerError", None)
+    raw.pop("MemoryKills", None)
+    raw.pop("FailedForks", None)
     raw.pop("RecordedReason", None)
     raw.pop("StopReason", None)
     if status.reason:
@@ -322,3 +337,4 @@ def _set_port_defaults(raw: Json) -> None:
 
 
 EMPTY_SERVICE = Service(id="", spec=ServiceSpec())
+_INTERNAL_SERVICE_DEFAULTS = {name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}

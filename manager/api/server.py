@@ -15,15 +15,16 @@ import structlog
 from aiohttp import web
 
 from common.api import http
-from common.api.unauthenticated import close_if_unauthenticated, serve_tls
+from common.api.response_masking import mask_failure_summaries, mask_for_viewer
+from common.api.unauthenticated import serve_tls
 from common.auth import caller, route_policy
 from common.auth.caller import FORWARDED_HEADER
-from common.auth.redaction import redact_response
 from common.errors import Unavailable
 from common.identity.manager_start import DAEMON_TOKEN_HEADER
 from common.identity.tls import NodeTlsContexts
+from common.protocol.checkup import CLUSTER_CHECKUP_PATH
 from common.text.addresses import split_address
-from manager.api.access.private_values import PRIVATE_VALUES, PrivateValues
+from manager.api.access.private_values import PrivateValues
 from manager.api.cluster.ca import NodeCertificateApi
 from manager.auth.ca.authorizer import PeerAuthorizer
 from manager.context import Context
@@ -45,17 +46,22 @@ def create_local_app(routes: Iterable[web.RouteDef], store: Store, vault: Vault 
             await store.barrier()
         return await handler(request)
 
+    @web.middleware
+    async def mask_response(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+        if FORWARDED_HEADER in request.headers and caller.current_caller().role == caller.VIEW:
+            return await mask_for_viewer(request, handler, values.read)
+        return await mask_failure_summaries(request, handler, values.read)
+
+    values = PrivateValues(store, vault)
     app = http.create_http_application()
-    app.middlewares.append(authorize_caller)
-    app.middlewares.append(read_barrier)
-    app[PRIVATE_VALUES] = PrivateValues(store, vault)
-    app.router.add_routes([*app[PRIVATE_VALUES].routes(), *routes])
+    app.middlewares.extend([authorize_caller, read_barrier, mask_response])
+    app.router.add_routes([*values.routes(), *routes])
     return app
 
 
 @web.middleware
 async def authorize_caller(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Identify the caller and start an audit record. For forwarded user requests, check permissions and redact the response.
+    """Identify the caller and start an audit record. For forwarded user requests, check permissions.
 
     Requests that the node itself makes on a user's behalf are not restricted. Raises Forbidden.
     """
@@ -67,7 +73,7 @@ async def authorize_caller(request: web.Request, handler: http.Handler) -> web.S
     resource = request.match_info.route.resource
     if resource is not None:
         route_policy.check_route_access(user, request.method, resource.canonical)
-    return await redact_response(await handler(request), user, request.app[PRIVATE_VALUES].read)
+    return await handler(request)
 
 
 @asynccontextmanager
@@ -86,10 +92,17 @@ async def serve(app: web.Application, path: Path) -> AsyncIterator[None]:
 
 def create_peer_app(routes: Iterable[web.RouteDef], context: Context, cluster_id: str) -> web.Application:
     """Build the application for the TLS port: `routes` and the CA endpoints, behind the authorization guard."""
+
+    @web.middleware
+    async def mask_findings(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+        if request.path == CLUSTER_CHECKUP_PATH:  # the other responses on this port are not for users
+            return await mask_failure_summaries(request, handler, values.read)
+        return await handler(request)
+
+    values = PrivateValues(context.store, context.vault)
     app = http.create_http_application()
     app[_GUARD] = guard = PeerAuthorizer(context.store, cluster_id)
-    app.middlewares.insert(0, close_if_unauthenticated)
-    app.middlewares.append(guard.authorize_request)
+    app.middlewares.extend([guard.authorize_request, mask_findings])
     app.router.add_routes([*NodeCertificateApi(context).routes(), *routes])
     return app
 
@@ -110,7 +123,7 @@ async def serve_peers(app: web.Application, listen: str, tls: NodeTlsContexts) -
     If the authorizer's background task fails, the body of the `async with` is canceled, as in a TaskGroup.
     """
     host, port = split_address(listen)
-    runner = http.create_http_runner(app, handler_cancellation=True)
+    runner = http.create_http_runner(app, handler_cancellation=True, auto_decompress=False)
     await runner.setup()
     try:
         try:

@@ -12,12 +12,15 @@ from manager.state.images.image_waits import find_image_wait_status
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker
 from manager.state.services.health import describe_service_wait, previous_task_error
 from manager.state.services.port_conflicts import describe_port_conflict
+from manager.state.status.limit_reports import describe_kill_cause, describe_kill_count
 from manager.state.tasks.killed_tasks import was_killed_by_update
 from manager.state.tasks.slots import is_waiting_for_node
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.volume_losses import describe_volume_loss
 from manager.state.volumes.volumes import find_volume_placement, local_volume_names
 from manager.store.base import StoreView
+
+_TIME_FORMAT = "%Y-%m-%d %H:%M UTC"
 
 
 def start_wait_reason(view: StoreView, service_id: str, version: Version) -> str:
@@ -40,6 +43,7 @@ def task_status_message(view: StoreView, task: Task, wait_reason: Callable[..., 
         or _finishing_message(view, task)
         or _port_conflict_message(view, task)
         or _data_loss_message(view, task)
+        or _limit_message(view, task)
     )
 
 
@@ -86,6 +90,19 @@ def _data_loss_message(view: StoreView, task: Task) -> str:
         for placement in placements
         if placement and placement.losses and placement.primary == task.node_id
     )
+
+
+def _limit_message(view: StoreView, task: Task) -> str:
+    """Describe the kills for memory and the denied forks that a running task has survived, or return ""."""
+    if task.status.state is not TaskState.RUNNING:
+        return ""
+    messages = []
+    if kills := task.status.memory_kills:
+        cause = describe_kill_cause(view, kills)
+        messages.append(f"{describe_kill_count(kills.count)}, last at {kills.last_at:{_TIME_FORMAT}}: {cause}")
+    if forks := task.status.failed_forks:
+        messages.append(f"reached its limit of {forks.limit} processes, last at {forks.last_at:{_TIME_FORMAT}}")
+    return ". ".join(messages)
 
 
 def _port_conflict_message(view: StoreView, task: Task) -> str:

@@ -11,10 +11,15 @@ from manager.controllers.certificates.controller import (
     CertificatePlanner,
     PreviewCertificateIssuer,
 )
+from manager.controllers.certificates.listed_orders import create_listed_issuers
+from manager.controllers.certificates.listed_probes import ListedHostnameProber
 from manager.controllers.certificates.reachability import FailingHostnameProber
 from manager.controllers.cluster_backups import CaptureBackup, ClusterBackupController
 from manager.controllers.compose_imports import ComposeImportController
 from manager.controllers.gitops import GitOpsController
+from manager.controllers.hostname_lists import HostnameListPoller
+from manager.controllers.image_check import ImageCheckController
+from manager.controllers.load.controller import LoadController
 from manager.controllers.members import ManagerMembershipController
 from manager.controllers.notifications.announcer import DeployAnnouncer
 from manager.controllers.notifications.delivery import send_heartbeat, send_notification
@@ -44,6 +49,7 @@ def all_controllers(
         RegistryCredentialRefresher(context, daemon.log_in),
         Autoscaler(context.store, context.dispatcher.query_loads),
         RequestFailureController(context.store, context.dispatcher.query_loads),
+        LoadController(context.store, context.dispatcher.query_usage),
         ReleaseCountController(context.store, context.dispatcher.query_loads),
         UpdateResponseController(context.store, context.dispatcher.query_loads),
         StopTimeoutController(context.store, daemon.kill_container),
@@ -52,18 +58,23 @@ def all_controllers(
     ]
     if is_rehearsal(context.store.view()):
         return essential  # the others deploy, or act on accounts and receivers that the real cluster uses
+    probe = context.hostname_checker.probe_reachability
     return [
         *essential,
         GitOpsController(context.store, context.vault, daemon.poll_repository),
         StackBuildController(context.store, context.vault, builds.deploy_commit),
         ClusterBackupController(context.store, context.vault, capture, daemon.save_cluster_backup),
+        ImageCheckController(context.store, context.vault, daemon.look_up_tag),
         AlertRecorder(context),
         AlertNotifier(context, send_notification),
         DeployAnnouncer(context, send_notification),
         HeartbeatSender(context, send_heartbeat),
         CertificatePlanner(context.store),
-        CertificateIssuer(context.store, context.vault, context.hostname_checker.probe_reachability),
-        PreviewCertificateIssuer(context.store, context.vault, context.hostname_checker.probe_reachability),
-        FailingHostnameProber(context.store, context.hostname_checker.probe_reachability),
+        CertificateIssuer(context.store, context.vault, probe),
+        PreviewCertificateIssuer(context.store, context.vault, probe),
+        FailingHostnameProber(context.store, probe),
+        HostnameListPoller(context.store, context.dispatcher.query_loads),
+        ListedHostnameProber(context.store, probe),
+        *create_listed_issuers(context.store, context.vault, probe),
         AcmeContactUpdater(context.store, context.vault),
     ]

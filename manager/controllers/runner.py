@@ -20,7 +20,7 @@ from common.aio.duties import attempt_duty, duty_ledger
 from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure, run_with_restarts
 from common.aio.timeouts import wait_event
-from common.errors import ShoalError
+from common.errors import RetryLater, ShoalError
 from common.model.duty import Duty
 from manager.store.base import ObjectChange, Store, StoreView
 from manager.store.leadership import run_while_leader
@@ -126,6 +126,7 @@ class ControllerRunner:
                 return await controller.sync(key)
         except Exception as error:  # noqa: BLE001 (one object must not stop the others)
             message = describe_failure(error)
+            requested_delay = error.seconds if isinstance(error, RetryLater) else 0.0
         finally:
             self._observe(controller.name, clock() - started_at)
         if message != last_message:
@@ -133,4 +134,6 @@ class ControllerRunner:
         self._failures[key] = failures + 1, message
         with suppress(ShoalError):  # the store is unavailable; the next failure is recorded instead
             await controller.record_failure(key, message)
-        return controller.retry_delay(key, failures + 1)
+
+        _, max_delay = controller.retry_delays
+        return max(controller.retry_delay(key, failures + 1), min(requested_delay, max_delay))

@@ -13,11 +13,13 @@ from functools import partial
 from msgspec.structs import replace
 
 from common.aio.timeouts import wait_event
+from common.auth.caller import Caller
 from common.errors import ShoalError, Unavailable
 from common.ids import random_object_id
 from common.model import Stack
-from common.model.stack import CANCELED, StackBuild
+from common.model.stack import BUILDING, CANCELED, StackBuild
 from common.protocol.gitops_api import BuildEvent, DeployCommitRequest
+from common.reasons import ErrorCode
 from manager.controllers.runner import Controller
 from manager.stacks.gitops.build_log import BuildLog
 from manager.stacks.gitops.builds import (
@@ -28,7 +30,9 @@ from manager.stacks.gitops.builds import (
     start_attempt,
     with_build,
 )
-from manager.stacks.gitops.gitops import create_deploy_request, describe_unapproved_changes, read_variables_version
+from manager.stacks.gitops.commit_role import describe_unapproved_changes, list_commit_callers
+from manager.stacks.gitops.gitops import create_deploy_request, read_variables_version
+from manager.state.access.admin_command import advise_admin_command, format_admin_command
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, Store, StoreView
 from manager.store.retry import update_object
@@ -124,10 +128,33 @@ class _Attempt:
         if note := describe_unapproved_changes(view, self._stack):
             self._log.append(f"{note}\n")
         try:
-            request = create_deploy_request(view, self._stack, self._build.attempt, self._vault)
-            await deploy(request, self._receive)
+            *trials, last = list_commit_callers(view, self._stack)
+            for identity in trials:
+                if await self._try_confined(deploy, identity):
+                    return
+            await deploy(self._create_request(last), self._receive)
         except ShoalError as error:
             self._receive(BuildEvent(error=error.message))
+
+        if self._error_code == ErrorCode.FORBIDDEN and (command := format_admin_command(view, self._stack)):
+            self._log.append(f"To deploy it, {advise_admin_command(command)}\n")
+
+    async def _try_confined(self, deploy: DeployCommit, identity: Caller) -> bool:
+        """Return whether the attempt is over. Any failure could be due to the role, so it is only logged."""
+
+        def receive(event: BuildEvent) -> None:
+            self._receive(BuildEvent(log=f"With the deploy role: {event.error}\n") if event.error else event)
+
+        await deploy(self._create_request(identity), receive)
+        await self._store.barrier()  # another manager may have committed the deploy
+        build = find_attempt(self._store.view().get(Stack, self._stack.id), self._build.attempt)
+        if build is None or build.status != BUILDING:
+            return True
+        self._log.append("Trying again with the admin role, which commits keep until one passes without it\n")
+        return False
+
+    def _create_request(self, identity: Caller) -> DeployCommitRequest:
+        return create_deploy_request(self._store.view(), self._stack, self._build.attempt, identity, self._vault)
 
     def _receive(self, event: BuildEvent) -> None:
         self._log.append(event.log)

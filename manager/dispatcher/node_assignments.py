@@ -17,6 +17,7 @@ from common.model import (
     EPOCH,
     BackupTarget,
     Config,
+    ListedHostname,
     Network,
     Node,
     RegistryContent,
@@ -28,7 +29,6 @@ from common.model import (
     Version,
     Volume,
     VolumePlacement,
-    WebCertificate,
 )
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
@@ -38,6 +38,7 @@ from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.state.images.foreign_images import find_foreign_images
 from manager.state.images.standby import find_standby_groups
 from manager.state.previews.previews import find_preview_id
+from manager.state.services.dependencies import list_healthy_owners
 from manager.state.services.holds import (
     backend_ports,
     drains_connections,
@@ -47,9 +48,11 @@ from manager.state.services.holds import (
 from manager.state.services.network_names import has_private_hostname
 from manager.state.services.policy import must_reopen_ports
 from manager.state.services.port_claims import port_claim
+from manager.state.software import is_data_server
 from manager.state.stacks.path_files import find_task_generations
 from manager.state.tasks.slots import has_job_mode
 from manager.state.tasks.specs import with_spec_and_networks
+from manager.state.web.web_certificates import list_declared_certificates
 from manager.store.base import StoreView
 from manager.store.indices import base_slot_key, referenced_config_ids, referenced_secret_ids
 
@@ -73,6 +76,7 @@ ASSIGNMENT_KINDS = (
     "standby",
     "accounts",
     "host_paths",
+    "hostnames",
 )
 SUBSCRIBED_KINDS = ("networks", "secrets", "configs", "standby")
 _NO_STATUS, _NO_VERSION = TaskStatus(), Version()  # shared by all sent tasks
@@ -127,8 +131,9 @@ class NodeAssignments:
             self._dirty["volumes"][volume.id] = None
         for placement in view.all(VolumePlacement):
             self._dirty["homes"][placement.id] = None
-        for id in (*(cert.id for cert in view.all(WebCertificate)), *proxy_config.certificate_secret_ids(view)):
+        for id in (*(cert.id for cert in list_declared_certificates(view)), *proxy_config.certificate_secret_ids(view)):
             self._dirty["certificates"][id] = None
+        self._dirty["hostnames"].update(dict.fromkeys(view.sizes(ListedHostname, "hostname")))
         self._dirty["web"][proxy_config.SETTINGS_ID] = None
         self._dirty["targets"].update(dict.fromkeys(target.spec.name for target in view.all(BackupTarget)))
         self._dirty["standby"].update(dict.fromkeys(self._subscriptions.standby.find_groups(view, self.node_id)))
@@ -215,6 +220,8 @@ class NodeAssignments:
                 return proxy_config.load_proxy_certificate(
                     view, id, self._subscriptions.unseal_secret, self._subscriptions.unseal
                 )
+            case "hostnames":
+                return self._subscriptions.served_hostname(view, id)
             case "web":
                 return self._subscriptions.proxy_settings(view)
             case "host_paths":
@@ -288,13 +295,14 @@ class NodeAssignments:
             awaits_successor=False,
             is_exclusive=False,
             image_wait=None,
-            stop_reason="",
             service_annotations=labels or None,
         )
         if service is not None:
             resolved = replace(
                 self._with_backend_ports(view, service, resolved, is_successor=bool(task.replaces)),
                 drains_connections=drains_connections(view, service, task),
+                is_data_server=is_data_server(service),
+                healthy_owners=list_healthy_owners(service.spec),
                 project_files=find_task_generations(view, service, resolved.spec),
                 endpoint_ports=() if service.unpublished else task.endpoint_ports,
                 port_claim=port_claim(service) if task.endpoint_ports else "",

@@ -6,10 +6,23 @@ import hashlib
 from collections.abc import Callable, Iterable, Iterator
 
 from common.errors import InvalidArgument
-from common.model import Certificate, Cluster, Config, Node, PreviewGroup, Secret, Service, WebCertificate, WebConfig
-from common.protocol.wire import WebSettings
+from common.model import (
+    Certificate,
+    Cluster,
+    Config,
+    ListedHostname,
+    Node,
+    PreviewGroup,
+    Secret,
+    Service,
+    WebCertificate,
+    WebConfig,
+)
+from common.protocol.wire import ServedHostname, WebSettings
 from common.web.service_routes import all_web_routes, route_secret_and_config_ids
 from manager.state.web.dashboard_domain import get_dashboard_domain
+from manager.state.web.listed_hostnames import find_listed_certificate, find_served_entry
+from manager.state.web.web_certificates import names_in_use
 from manager.store.base import ObjectChange, StoreView
 
 SETTINGS_ID = "cluster"  # the only key in Assignments.web
@@ -34,6 +47,7 @@ def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secr
         probe_token=cluster_probe_token(view),
         thumbprint=config.thumbprint,
         trusted=config.trusted,
+        trusted_headers=config.trusted_headers,
         proxy_protocol=config.proxy_protocol,
         health_port=config.health_port,
         opens_health_port=config.opens_health_port,
@@ -66,6 +80,8 @@ def load_proxy_certificate(
     managed = view.get(WebCertificate, id)
     if managed is not None and managed.dashboard_domain_id:
         return None  # only managers hold its key
+    if managed is not None and managed.listing:
+        return None  # it is sent with its hostname
     if managed is not None:
         key = unseal(id, managed.sealed_key).decode() if managed.chain else ""
         return Certificate(names=managed.spec.names, chain=managed.chain, key=key) if key else None
@@ -75,6 +91,31 @@ def load_proxy_certificate(
         if secret and id in certificate_secret_ids(view)
         else None
     )
+
+
+def build_served_hostname(view: StoreView, name: str, unseal: Callable[[str, bytes], bytes]) -> ServedHostname | None:
+    entry = find_served_entry(view, name)
+    if entry is None:
+        return None
+    certificate = find_listed_certificate(view, name)
+    if certificate is None or not names_in_use(view, certificate):
+        return ServedHostname(service_id=entry.service_id)
+    if not certificate.chain:
+        return ServedHostname(service_id=entry.service_id, has_tls=True)
+
+    lines = (*certificate.chain.encode().splitlines(), *unseal(certificate.id, certificate.sealed_key).splitlines())
+    pem = b"".join(line + b"\n" for line in lines if line.strip())  # a blank line would end HAProxy's command
+    return ServedHostname(service_id=entry.service_id, has_tls=True, pem=pem)
+
+
+def affected_listed_hostnames(change: ObjectChange) -> set[str]:
+    names = set()
+    for version in (change.before, change.after):
+        if isinstance(version, ListedHostname) and version.is_served:
+            names.add(version.hostname)
+        elif isinstance(version, WebCertificate) and version.listing:
+            names.add(version.spec.name)
+    return names
 
 
 def certificate_secret_ids(view: StoreView) -> Iterator[str]:
@@ -92,7 +133,7 @@ def affected_proxy_object_ids(change: ObjectChange) -> Iterable[str]:
     before, after = change.before, change.after
     match change.object:
         case WebCertificate(id=id):
-            return (id,)
+            return (id,) if _involves_declared_certificate(change) else ()
         case PreviewGroup():
             return (SETTINGS_ID,)
         case Node():
@@ -107,6 +148,10 @@ def affected_proxy_object_ids(change: ObjectChange) -> Iterable[str]:
             files = dict.fromkeys(id for spec in specs for id in route_secret_and_config_ids(spec))
             return (*files, SETTINGS_ID) if any(all_web_routes(spec) for spec in specs) else ()
     return ()
+
+
+def _involves_declared_certificate(change: ObjectChange) -> bool:
+    return any(isinstance(each, WebCertificate) and not each.listing for each in (change.before, change.after))
 
 
 def parse_user_certificate(data: bytes) -> Certificate | None:

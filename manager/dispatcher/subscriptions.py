@@ -29,7 +29,7 @@ from common.model import (
     Volume,
     VolumePlacement,
 )
-from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
+from common.protocol.wire import Peer, ServedHostname, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_selections import StandbySelections
 from manager.state.images.standby import find_service_placements, find_standby_groups, standby_group
@@ -73,6 +73,7 @@ class SubscriptionIndex:
         self._endpoints: dict[str, ServiceEndpoint | None] = {}
         self._peers: dict[str, Peer | None] = {}
         self._route_ports: dict[str, dict[tuple[int, int], tuple[int, ...]]] = {}  # by service ID, then by versions
+        self._served_hostnames: dict[str, ServedHostname] = {}
         self._proxy_settings: list[WebSettings | None] = []  # cache; empty until first use
         self.standby = StandbySelections(self._mark_standby_group)
 
@@ -123,6 +124,13 @@ class SubscriptionIndex:
             self._proxy_settings.append(proxy_config.build_proxy_settings(view, self.unseal_secret))
         return self._proxy_settings[0]
 
+    def served_hostname(self, view: StoreView, name: str) -> ServedHostname | None:
+        if name not in self._served_hostnames and (
+            built := proxy_config.build_served_hostname(view, name, self.unseal)
+        ):
+            self._served_hostnames[name] = built
+        return self._served_hostnames.get(name)
+
     # -- change propagation
 
     def apply_change(self, view: StoreView, change: ObjectChange) -> None:
@@ -165,6 +173,10 @@ class SubscriptionIndex:
                 self._proxy_settings.clear()
             for subscriber in self._nodes.values():
                 subscriber.mark_dirty("web" if id == proxy_config.SETTINGS_ID else "certificates", id)
+        for name in proxy_config.affected_listed_hostnames(change):
+            self._served_hostnames.pop(name, None)
+            for subscriber in self._nodes.values():
+                subscriber.mark_dirty("hostnames", name)
 
     def _mark_backup_targets(self, view: StoreView, change: ObjectChange) -> None:
         for name in backup_targets.affected_backup_targets(view, change):

@@ -20,8 +20,15 @@ from common.web.service_routes import explicit_web_routes, is_private_hostname
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.cluster_backups import cluster_backup_notices
 from manager.findings.expiry import find_invalid_user_certificates
-from manager.findings.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
+from manager.findings.exposure import (
+    find_missing_ipv6,
+    find_published_databases,
+    find_shared_hostnames,
+    find_unencrypted_networks,
+)
 from manager.findings.finding import Finding, Kind
+from manager.findings.load import cluster_load_notices
+from manager.findings.outdated_images import outdated_image_notices
 from manager.registry.replication import is_fully_replicated, lacks_space_for
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
@@ -55,9 +62,12 @@ def advice_findings(view: StoreView, *, uses_raft: bool) -> Iterator[Finding]:
     yield from check_stranded_volumes(view)
     yield from check_uncopied_volumes(view)
     yield from cluster_backup_notices(view)
+    yield from cluster_load_notices(view, view.all(Service))
+    yield from outdated_image_notices(view, view.all(Service))
     yield from find_unencrypted_networks(view)
     yield from find_missing_ipv6(view)
     yield from find_published_databases(view)
+    yield from find_shared_hostnames(view)
     yield from check_free_addresses(view)
 
 

@@ -16,6 +16,7 @@ from manager.findings.route_problems import describe_certificate_problem
 from manager.findings.web_details import list_certified_names
 from manager.state.vault import Vault
 from manager.state.web.dashboard_domain import find_dashboard_certificate, get_dashboard_domain
+from manager.state.web.listed_hostnames import find_listed_certificate
 from manager.state.web.web_certificates import list_route_certificates
 from manager.store.base import StoreView
 from manager.validation.dashboard_domain import find_service_conflicts
@@ -56,7 +57,7 @@ def _make_finding(domain: DashboardDomain, level: str, text: str, remedy: str) -
 
 def list_impersonation_risks(view: StoreView, vault: Vault, hostname: str) -> Iterator[str]:
     """Yield a warning for each party other than the managers that can have a valid certificate for the hostname."""
-    for certificate in list_route_certificates(view):
+    for certificate in filter(None, (*list_route_certificates(view), find_listed_certificate(view, hostname))):
         has_expired = certificate.chain and certificate.not_after <= view.now
         if covers_hostname(certificate.spec.names, hostname) and not has_expired:
             yield (

@@ -90,14 +90,14 @@ class Finder:
             findings += probe_findings(node, node.description.failed_checks or ())
         return order_findings([*findings, *self.check_cluster()])
 
-    def check_applications(self, subjects: Sequence[Subject]) -> list[Finding]:
+    def check_applications(self, subjects: Sequence[Subject], *, names_neighbors: bool) -> list[Finding]:
         """Return the findings that concern these services, stacks and volumes."""
         findings = [finding for subject in subjects for finding in self.check_subject(subject)]
         findings += service_overdue_findings(self._view, {each.id for each in subjects if isinstance(each, Service)})
         has_routes = any(isinstance(each, Service) and explicit_web_routes(each.spec) for each in subjects)
         for node in self._view.find(Node, "ingress_error", "true"):
             findings += ingress_findings(node, has_routes=has_routes)
-        findings += full_disk_findings(self._view, subjects)
+        findings += full_disk_findings(self._view, subjects, names_consumer=names_neighbors)
         return order_findings(findings)
 
     def list_advice(self) -> list[Finding]:

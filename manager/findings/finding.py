@@ -7,10 +7,13 @@ from enum import Enum, StrEnum, auto, unique
 from typing import NamedTuple
 
 from common.protocol.checkup import DoctorFinding
+from manager.state.images.outdated_images import Upgrade
 from manager.state.status.causes import Cause
 
 # The topics of notifications. A leader cannot resolve a stored alert with a topic that its release lacks.
-SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LOSSES, REPLICATION, DEPLOYS = TOPICS = (
+SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LOSSES, REPLICATION, DEPLOYS = (
+    _FAULT_TOPICS
+) = (
     "services",
     "nodes",
     "quorum",
@@ -24,6 +27,8 @@ SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LO
     "replication",
     "deploys",
 )
+LOAD, IMAGES = NOTICE_TOPICS = ("load", "images")  # since 0.9.0
+TOPICS = (*_FAULT_TOPICS, *NOTICE_TOPICS)
 
 
 class Category(Enum):
@@ -33,6 +38,7 @@ class Category(Enum):
     PROGRESS = auto()  # part of every deploy, so it causes no notification
     PROBE = auto()  # everywhere, but `status` has the nodes' last reports, whereas `doctor` queries the nodes
     OUTAGE = auto()  # everywhere, but its alert cannot come from the leader (notifications/outage.py)
+    NOTICE = auto()  # everywhere, but it affects no level or exit code
     ADVICE = auto()  # nothing has failed, so `doctor` reports it, and `status` at most as a notice
 
 
@@ -109,6 +115,15 @@ class Kind(Enum):
     LOG_SERVER = KindSpec(SubjectType.CLUSTER, "logs", "services", SERVICES, "log server")
     DASHBOARD_DOMAIN = KindSpec(SubjectType.CLUSTER, "dashboard", "web", WEB, "dashboard")
 
+    NODE_CPU = KindSpec(SubjectType.NODE, "load", "load", LOAD, "CPU", Category.NOTICE)
+    NODE_MEMORY = KindSpec(SubjectType.NODE, "load", "load", LOAD, "memory", Category.NOTICE)
+    PROXY_CONNECTIONS = KindSpec(SubjectType.NODE, "load", "load", LOAD, "proxy connections", Category.NOTICE)
+    MEMORY_LIMIT = KindSpec(SubjectType.SERVICE, "load", "load", LOAD, "memory limit", Category.NOTICE)
+    MEMORY_KILLS = KindSpec(SubjectType.SERVICE, "load", "load", LOAD, "killed processes", Category.NOTICE)
+    PROCESS_LIMIT = KindSpec(SubjectType.SERVICE, "load", "load", LOAD, "process limit", Category.NOTICE)
+    SERVER_ERRORS = KindSpec(SubjectType.SERVICE, "load", "load", LOAD, "5xx", Category.NOTICE)
+    OUTDATED_IMAGE = KindSpec(SubjectType.SERVICE, "images", "images", IMAGES, "image", Category.NOTICE)
+
     MANAGER_COUNT = KindSpec(SubjectType.CLUSTER, "", "quorum", category=Category.ADVICE)
     VERSIONS = KindSpec(SubjectType.CLUSTER, "", "versions", category=Category.ADVICE)
     REGISTRY = KindSpec(SubjectType.CLUSTER, "", "registry", category=Category.ADVICE)
@@ -121,6 +136,7 @@ class Kind(Enum):
     STRANDED_VOLUME = KindSpec(SubjectType.SERVICE, "", "volumes", category=Category.ADVICE)
     UNCOPIED_VOLUME = KindSpec(SubjectType.VOLUME, "", "volumes", category=Category.ADVICE)
     UNPROTECTED_SECRETS = KindSpec(SubjectType.CLUSTER, "secrets", "backups", category=Category.ADVICE)
+    SHARED_HOSTNAME = KindSpec(SubjectType.SERVICE, "", "web", category=Category.ADVICE)
     PUBLISHED_DATABASE = KindSpec(SubjectType.SERVICE, "", "ports", category=Category.ADVICE)
 
 
@@ -136,7 +152,7 @@ class DeployProblem(NamedTuple):
     """Identifies a followed stack's problem for which a form of `stack sync` is the remedy, so that the dashboard can offer it.
 
     `restricting_user` is the deploy user whose changes await approval, if any. `warnings` are those of the checks that
-    block the commit, without their remedies.
+    block the commit, without their remedies. `admin_command` is set if the commit needs the admin role.
     """
 
     kind: DeployProblemKind
@@ -144,6 +160,7 @@ class DeployProblem(NamedTuple):
     commit: str = ""
     restricting_user: str = ""
     warnings: str = ""
+    admin_command: str = ""
 
 
 class Finding(NamedTuple):
@@ -161,6 +178,7 @@ class Finding(NamedTuple):
     alert_subject: str | None = None
     deploy_problem: DeployProblem | None = None
     cause: Cause | None = None
+    upgrade: Upgrade | None = None
 
     @classmethod
     def from_doctor_finding(cls, kind: Kind, subject: str, finding: DoctorFinding) -> Finding:

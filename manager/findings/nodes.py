@@ -12,7 +12,7 @@ from common.model.node import NodeCheckFailure
 from common.protocol.checkup import ERROR, WARNING
 from common.version import describe_unsupported_release, is_unsupported_version
 from manager.findings.cut_off import cut_off_finding
-from manager.findings.disks import READ_ONLY_REMEDY, disk_findings
+from manager.findings.disks import READ_ONLY_REMEDY, disk_findings, repeats_disk_finding
 from manager.findings.finding import Category, Finding, Kind
 from manager.findings.overdue import overdue_findings
 from manager.findings.web_details import PORT_CONFLICT_HINT
@@ -81,7 +81,8 @@ def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:
 
 def probe_findings(node: Node, failures: Iterable[NodeCheckFailure]) -> Iterator[Finding]:
     for failure in failures:
-        if kind := _PROBE_KINDS.get(failure.topic):  # a newer leader may store other topics
+        kind = _PROBE_KINDS.get(failure.topic)  # a newer leader may store other topics
+        if kind and not repeats_disk_finding(node, failure.text):
             yield Finding(kind, failure.level, node_name(node), failure.text, failure.remedy)
 
 

@@ -14,7 +14,7 @@ from common.web.idn import display_hostname
 from common.web.service_routes import acme_hostnames, closed_traefik_paths, explicit_web_routes, needs_acme_certificate
 from manager.findings.overdue import format_last_success
 from manager.findings.web_details import PORT_CONFLICT_HINT
-from manager.state.lookup import node_name, redact_if_hidden
+from manager.state.lookup import node_name, redact_if_hidden, summarize_names
 from manager.state.previews.preview_routes import describe_route_conflict
 from manager.state.previews.previews import find_preview_group
 from manager.state.services.health import ServiceHealth
@@ -97,6 +97,16 @@ def find_config_problems(view: StoreView, service: Service, route: WebRoute) -> 
         if other.id != service.id and not route.weight:  # label routes were enabled after both services existed
             owner = redact_if_hidden(view, other, f"service {other.spec.name}")
             yield ServiceProblem(ROUTE, WARNING, f"{owner} also uses this route")
+
+
+def find_share_problems(view: StoreView, route: WebRoute) -> Iterator[ServiceProblem]:
+    """Yield a warning if any proxy refuses the route's further requests, because the route holds too many connections."""
+    live = (node for node in view.find(Node, "ingress_error", "true") if node.status.state != "down")
+    names = sorted(node_name(node) for node in live if route.host_path in node.description.routes_at_share)
+    if names:
+        text = f"the route holds its full share of the proxy's connections on {summarize_names(names)}, so further requests are refused"
+        remedy = 'close idle WebSockets and streams, or raise the limit (see "Proxy connections" in docs/reference/limits.md)'
+        yield ServiceProblem(ROUTE, WARNING, text, remedy)
 
 
 def proxy_errors_by_node(view: StoreView) -> dict[str, str]:

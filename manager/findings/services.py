@@ -9,11 +9,11 @@ from common.model import (
     Service,
     Stack,
 )
-from common.model.stack import DEPLOYING, FAILED
 from common.protocol.checkup import ERROR, WARNING
 from manager.findings.data_locations import data_location_findings
 from manager.findings.expiry import UnsealSecret, client_ca_findings
 from manager.findings.finding import Finding, Kind
+from manager.findings.listed_hostnames import listed_hostname_notices
 from manager.findings.log_servers import log_server_findings
 from manager.findings.schedules import blocked_schedule_findings, blocked_schedule_notices
 from manager.findings.stacks import describe_origin, identify_paused_commit
@@ -22,6 +22,7 @@ from manager.findings.volumes import conflict_findings
 from manager.state.lookup import stack_name_of, summarize_names
 from manager.state.progress_lookup import current_progress
 from manager.state.services.health import CONVERGING, assess_health
+from manager.state.stacks.progress import awaits_result
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.causes import CauseKind
 from manager.state.status.problems import (
@@ -65,6 +66,7 @@ def service_notices(view: StoreView, service: Service) -> Iterator[Finding]:
         text = f"a user has stopped container {containers}, which is not replaced"
         yield Finding(Kind.TASKS, WARNING, name, text, f"run `shoal start {name}`", stack_name_of(service))
     yield from blocked_schedule_notices(view, service)
+    yield from listed_hostname_notices(view, service)
 
 
 def describe_service_state(service: Service, verdict: ServiceVerdict) -> str:
@@ -123,7 +125,7 @@ def _certificate_finding(view: StoreView, service_name: str, problem: ServicePro
 
 def _describe_unfinished_deploy(view: StoreView, service: Service) -> str:
     progress = current_progress(view, service)
-    if progress is None or progress.state not in (DEPLOYING, FAILED):
+    if progress is None or not awaits_result(progress):
         return ""
     for stack in view.find(Stack, "name", stack_name_of(service)):
         if origin := describe_origin(stack.current_revision):

@@ -10,6 +10,7 @@ from manager.findings.verdict import ServiceAssessor
 from manager.stacks.history.serving import describe_serving
 from manager.stacks.revisions import find_stack
 from manager.state.services.health import CONVERGING, HEALTHY
+from manager.state.stacks.progress import awaits_result
 from manager.state.tasks.slots import has_job_mode
 from manager.store.base import StoreView
 
@@ -40,7 +41,8 @@ def _describe_unsuccessful_deploy(stack: Stack) -> str:
     revision = stack.current_revision
     if revision.status == FAILED and any(each.state == ROLLED_BACK for each in revision.progress.values()):
         return ROLLED_BACK
-    return revision.status if revision.status in (DEPLOYING, FAILED) else ""
+    is_unresolved = any(map(awaits_result, revision.progress.values()))
+    return revision.status if revision.status in (DEPLOYING, FAILED) and is_unresolved else ""
 
 
 def find_serving_commit(view: StoreView, name: str) -> str:

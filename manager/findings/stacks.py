@@ -16,6 +16,7 @@ from manager.stacks.gitops.builds import find_blocked_commit, find_failing_build
 from manager.stacks.gitops.follow_user import has_lost_user
 from manager.stacks.history.deploy_history import find_latest_deploy
 from manager.stacks.revisions import find_stack
+from manager.state.access.admin_command import advise_admin_command, format_admin_command
 from manager.state.access.commit_inputs import find_restricting_user
 from manager.state.stacks.progress import describe_revision
 from manager.state.status.causes import Cause, CauseKind
@@ -43,7 +44,7 @@ def _sync_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
         commit = format_commit(build.source.commit, build.source.subject)
         text = f"stack {name} cannot deploy commit {commit}: {build.error}"
         alert_subject = f"{STACK_ALERT_PREFIX}{name} at {format_commit(build.source.commit)}"
-        remedy = _describe_sync_remedy(view, stack)
+        remedy = _describe_sync_remedy(view, stack, build)
         problem = _identify_build_problem(view, stack, build)
         denied = Cause(CauseKind.PULL_DENIED) if build.error_code == ErrorCode.PULL_DENIED else None
         yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, alert_subject, problem, denied)
@@ -57,7 +58,12 @@ def _identify_build_problem(view: StoreView, stack: Stack, build: StackBuild) ->
             DeployProblemKind.COMMIT_BLOCKED, build.number, build.source.commit, warnings=build.blocking_warnings
         )
     user = find_restricting_user(view, stack)
-    return DeployProblem(DeployProblemKind.BUILD_FAILED, build.number, build.source.commit, user)
+    command = _find_admin_command(view, stack, build)
+    return DeployProblem(DeployProblemKind.BUILD_FAILED, build.number, build.source.commit, user, admin_command=command)
+
+
+def _find_admin_command(view: StoreView, stack: Stack, build: StackBuild) -> str:
+    return format_admin_command(view, stack) if build.error_code == ErrorCode.FORBIDDEN else ""
 
 
 def _has_changed_host_key(stack: Stack) -> bool:
@@ -73,12 +79,14 @@ def _describe_poll_remedy(stack: Stack) -> str:
     return f"if this is expected, run `shoal stack follow --stop {name}`, and follow it again with {user}all its flags"
 
 
-def _describe_sync_remedy(view: StoreView, stack: Stack) -> str:
+def _describe_sync_remedy(view: StoreView, stack: Stack, build: StackBuild) -> str:
     name = stack.spec.name
     if has_lost_user(view, stack):
         return f"switch to another user with `shoal stack follow --user`: `shoal stack sync {name}` prints the commands"
     if find_blocked_commit(stack):
         return f"correct the cause, or let the commit through with `shoal stack sync --yes {name}`"
+    if command := _find_admin_command(view, stack, build):
+        return advise_admin_command(command)
 
     remedy = f"push a fix, or retry with `shoal stack sync {name}`; `shoal stack history --log {name}` shows the log"
     if user := find_restricting_user(view, stack):

@@ -40,6 +40,7 @@ from manager.state.status.problems import (
     find_reload_problem,
     find_restore_problem,
     find_task_problem,
+    with_restart_remedy,
 )
 from manager.state.status.recent_restarts import RecentRestarts, find_recent_restarts
 from manager.state.tasks.sidecars import is_one_off_command
@@ -95,6 +96,8 @@ class ServiceAssessor:
             task_problem = find_crash_loop_problem(service, health, restarts) or task_problem
         if task_problem and task_problem.cause and (denied := find_denied_pull(self._view, service)):
             task_problem = task_problem._replace(cause=denied)
+        if task_problem:
+            task_problem = with_restart_remedy(self._view, task_problem, service, health)
 
         problems = [*filter(None, (task_problem, find_port_problem(self._view, service)))]
         problems += filter(None, (find_restore_problem(self._view, service), find_reload_problem(self._view, service)))
@@ -145,6 +148,7 @@ class ServiceAssessor:
         if problem := route_problems.find_backend_problem(view, service, route, health):
             yield problem
         yield from route_problems.find_config_problems(view, service, route)
+        yield from route_problems.find_share_problems(view, route)
         yield from route_problems.find_acme_problems(view, route)
 
         for finding in self.custom_certificate(route).findings:

@@ -15,7 +15,7 @@ from manager.scheduling.scheduler.replicas import replica_shortage_reason, repli
 from manager.state.lookup import stack_name_of
 from manager.state.volumes.replica_lag import count_healthy_replicas, explain_outdated_replica, find_lag_report
 from manager.state.volumes.replication_speed import separate_sync_findings, slow_sync_findings
-from manager.state.volumes.volume_lineage import has_current_replica
+from manager.state.volumes.volume_lineage import list_current_replicas
 from manager.state.volumes.volume_losses import describe_volume_loss, suggest_loss_remedy
 from manager.state.volumes.volumes import (
     describe_promise_end,
@@ -97,7 +97,7 @@ def replica_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Fi
 
 
 def _describe_shortfall(view: StoreView, placement: VolumePlacement) -> str:
-    current, copies = sum(has_current_replica(placement, id) for id in placement.replicas), placement.spec.copies
+    current, copies = len(list_current_replicas(placement)), placement.spec.copies
     is_in_initial_sync = (
         len(placement.replicas) >= copies and view.now < placement.created_at + INITIAL_REPLICATION_GRACE
     )

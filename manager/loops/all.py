@@ -15,6 +15,7 @@ from manager.loops.cluster.root_rotation import RootCARotationLoop
 from manager.loops.cluster.upgrade_lease import UpgradeLeaseLoop
 from manager.loops.images.blob_replication import BlobGarbageCollector, BlobReplicationLoop
 from manager.loops.images.manifest_gc import ManifestGarbageCollector
+from manager.loops.listed_hostnames import ListedHostnameLoop
 from manager.loops.networks.allocator import NetworkAllocationLoop
 from manager.loops.previews import PreviewRemovalLoop
 from manager.loops.services.dependencies import ServiceDependencyLoop
@@ -62,7 +63,7 @@ def create_control_loops(
     contact_age: Callable[[str], float] = lambda node_id: 0.0,
     has_reconnected: Callable[[str], bool] = lambda node_id: False,
 ) -> list[ControlLoop]:
-    """Return one instance of each loop, in pipeline order. The rotations of keys are included only if there is a `vault`."""
+    """Return one instance of each loop, in pipeline order. Those that handle keys are included only if there is a `vault`."""
     usage = NodeLoadCache()
     return [
         ClockRepairLoop(),
@@ -75,6 +76,7 @@ def create_control_loops(
         VolumeLineageLoop(),
         VolumePlacementLoop(LeaderAges(heartbeat_age, contact_age, leader_age, has_reconnected)),
         TraefikMiddlewareLoop(),
+        *([ListedHostnameLoop(vault)] if vault else []),
         OrderedStopLoop(),
         ReplicatedServiceLoop(ids),
         GlobalServiceLoop(ids),

@@ -24,10 +24,19 @@ def find_cluster_version(view: StoreView) -> str:
     return lowest
 
 
+def runs_release(node: Node, release: str) -> bool:
+    """Return whether the node runs `release`, one of its development builds, or a later one. An unknown version counts as later."""
+    return not is_older_version(get_node_version(node), f"{release}.dev0")
+
+
+def do_managers_run_release(view: StoreView, release: str) -> bool:
+    return all(runs_release(node, release) for node in view.find(Node, "role", "manager"))
+
+
 def check_cluster_version(view: StoreView, release: str, feature: str, *, only_managers: bool = False) -> None:
     """Raise Conflict, which names the older nodes, unless all nodes run `release`, one of its development builds, or a later one."""
     nodes = view.find(Node, "role", "manager") if only_managers else view.all(Node)
-    older = sorted(node_name(node) for node in nodes if is_older_version(get_node_version(node), f"{release}.dev0"))
+    older = sorted(node_name(node) for node in nodes if not runs_release(node, release))
     if older:
         raise Conflict(
             f"{feature} needs Shoal {release} on all {'managers' if only_managers else 'nodes'}, but an older release "

@@ -61,6 +61,8 @@ def find_running_revision(stack: Stack, service: Service) -> Revision:
             is_match |= (
                 progress.state in REACHED_STATES and progress.stable_version == version
             )  # after a forced restart
+        elif key in revision.progress:
+            is_match = False  # an earlier service with the same name
         else:  # version 0.2.0 recorded no progress
             is_defined = key in revision.project.get("services", {})
             is_match = is_defined and latest.state == ROLLED_BACK and revision.status == SUCCEEDED
@@ -83,7 +85,7 @@ def find_version_revision(stack: Stack, service: Service, version: int) -> Revis
 
 
 def _describes_version(progress: ServiceProgress, version: int) -> bool:
-    """Return whether the record is of this version. A later update can reuse the number of one that was rolled back."""
+    """Return whether the record is of this version. Before 0.9.0, updates reused the numbers of rolled back ones."""
     return progress.spec_version == version and progress.state != ROLLED_BACK
 
 

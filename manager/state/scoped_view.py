@@ -156,6 +156,11 @@ def view_for_caller(view: StoreView, caller: Caller, extra_ids: Collection[str] 
     )
 
 
+def view_for_references(view: StoreView, caller: Caller, extra_ids: Collection[str] = ()) -> StoreView:
+    """Return the view in which a spec's names are resolved. A commit sees all objects, so that its error can name what it needs."""
+    return view if caller.is_repository else view_for_caller(view, caller, extra_ids)
+
+
 def event_for_caller(view: StoreView, caller: Caller, event: CommitEvent) -> CommitEvent:
     """Return the event with only the changes that the caller may see."""
     return event_for_stacks(view, caller.stacks, event) if caller.role == DEPLOY else event

@@ -6,7 +6,7 @@ import re
 
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
-from common.model import ContainerSpec, ServiceSpec
+from common.model import ContainerSpec, Service, ServiceSpec
 from common.specs.known_software import (
     DATA_STORE_IMAGES,
     DATA_STORE_PORTS,
@@ -44,6 +44,11 @@ def is_data_store(spec: ServiceSpec) -> bool:
     publisher = _repository(spec).rpartition("/")[0].rpartition("/")[2]
     names = (_image_name(spec), f"{publisher}/{_image_name(spec)}")
     return not DATA_STORE_IMAGES.isdisjoint(names) or _publishes_only_data_ports(spec)
+
+
+def is_data_server(service: Service) -> bool:
+    """Return whether the service runs the server of a recognized data store."""
+    return is_data_store(service.spec) and (has_server_command(service.spec) or bool(service.listening_ports))
 
 
 def run_same_program(first: ServiceSpec, second: ServiceSpec) -> bool:

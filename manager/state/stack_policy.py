@@ -36,6 +36,7 @@ class StackPolicy(NamedTuple):
     notifies_by_default: bool = True  # otherwise, a receiver must name the stack or its group
     runs_schedules: bool = True
     protects_volumes: bool = True  # with replicas and backups
+    checks_images: bool = True  # against their registries
     group: str = ""  # whose budget its certificates count against
     member: str = ""  # the stack's name, if it has a group. A certificate belongs to the whole group.
 
@@ -47,6 +48,7 @@ _PREVIEW_POLICY = StackPolicy(
     notifies_by_default=False,
     runs_schedules=False,
     protects_volumes=False,
+    checks_images=False,
 )
 
 

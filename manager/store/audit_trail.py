@@ -2,7 +2,8 @@
 
 A record is part of the log entry that it describes, so the two commit atomically. Records are not stored objects: they have no
 index, they expire only by age or total size, and older releases ignore them. At the size limit, the oldest record of the user
-with the largest share is evicted, so one user cannot flush out the records of others.
+with the largest share is evicted, so one user cannot flush out the records of others. A user's accesses, such as `exec`, are a
+share of their own, so a script that polls cannot flush out that user's changes either.
 """
 
 from __future__ import annotations
@@ -11,12 +12,14 @@ from collections import OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from itertools import takewhile
+from typing import NamedTuple
 
 import msgspec
 
 from common import limits
 from common.clock import is_in_future
 
+WORKER_ROLE = "worker"  # of the users that a worker reports; they are one share, because it could invent any number
 ENTRY_OVERHEAD = 200  # bytes of memory per record, on top of its payload
 MAX_EXPIRED_PER_COMMIT = 10  # limits the loss if the clock jumps forward
 
@@ -29,14 +32,27 @@ class AuditEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     record: bytes
 
 
-class _CallerKey(msgspec.Struct, frozen=True, array_like=True):
-    """Decodes the leading fields of a record, which identify the caller."""
+class _RecordOrigin(msgspec.Struct, frozen=True, array_like=True):
+    """Decodes the fields of an AuditRecord that determine its share."""
 
     user: str = ""
     role: str = ""
+    address: object = None
+    node: object = None
+    action: object = None
+    objects: msgspec.Raw = msgspec.Raw()
+    omitted: object = None
+    host: object = None
+    accessed_at: object = None
 
 
-_decode = msgspec.msgpack.Decoder(_CallerKey).decode
+class _CallerKey(NamedTuple):
+    user: str = ""
+    role: str = ""
+    is_access: bool = False
+
+
+_decode = msgspec.msgpack.Decoder(_RecordOrigin).decode
 
 
 class _CallerUsage:
@@ -116,6 +132,8 @@ class AuditTrail:
 
 def _caller_key(entry: AuditEntry) -> _CallerKey:
     try:
-        return _decode(entry.record)
+        origin = _decode(entry.record)
     except msgspec.MsgspecError:
         return _CallerKey()
+    user = str(origin.node) if origin.role == WORKER_ROLE else origin.user
+    return _CallerKey(user, origin.role, is_access=origin.accessed_at is not None)

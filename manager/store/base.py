@@ -18,6 +18,7 @@ from common.model import (
     Cluster,
     ClusterCredentials,
     Config,
+    ListedHostname,
     Network,
     Node,
     Preview,
@@ -46,6 +47,7 @@ ExtensionObject = (
     | User
     | Receiver
     | WebCertificate
+    | ListedHostname
     | VolumePlacement
     | SlotPin
     | BackupTarget
@@ -72,6 +74,7 @@ T = TypeVar(
     PreviewGroup,
     Receiver,
     WebCertificate,
+    ListedHostname,
     VolumePlacement,
     SlotPin,
     BackupTarget,
@@ -153,7 +156,7 @@ class StoreView(Protocol):
 
         The indices of each kind are:
 
-        * All except Task and the Registry* kinds below: "name" (case-insensitive, except for VolumePlacement).
+        * All except Task, ListedHostname and the Registry* kinds below: "name" (case-insensitive, except for VolumePlacement).
         * Node: "hostname", "state", "role", "volume" (names of its volumes), "taken" (published ports that other processes
           hold, as "80/tcp"), "http_port" and "https_port" (of its proxy), "ingress_error" ("true" if its firewall, its proxy or a
           route has an error), "overdue" ("true" if it has overdue duties), "silent" ("true" if it is down or cut off).
@@ -163,7 +166,12 @@ class StoreView(Protocol):
         * Service, Task and Node (through attached containers and its own attachments): "network" (network IDs), "address"
           (allocated addresses, as "10.0.1.2/24").
         * Service: "static_address" (the addresses that its spec requests, see `static_address_key`).
-        * Service: "routes" ("any" if it declares a route, and "with files" if one refers to a secret or config).
+        * Service: "routes" ("any" if it declares a route, "with files" if one refers to a secret or config, and "listing" if one
+          has a `hostnames_from` that takes effect).
+        * ListedHostname: "service", "hostname", "wildcard" (the one that covers it), "ignored" (its service's ID).
+        * WebCertificate: "hostname", "origin" ("listed" or "declared"), "issued_domain" (its registered domain, once it has a
+          chain), "listed_problem" ("true" if a served listed name has no working order).
+        * Service: "login_host" (the hostnames in its routes' `forward_auth`).
         * Network: "ingress" ("true" for the ingress network, whatever its name).
         * Task: "image_wait" (the IDs of the nodes that pull its image for a drain),
           "exclusive" ("live", "retired", "leased" or "service:<id>").
@@ -185,7 +193,7 @@ class StoreView(Protocol):
         * SlotPin: "service" (its name), "stack", "node". Node: "anonymous_volume" (service names).
         * Service: "former" (the IDs in `former_services`).
         * Service: "loopback" (its stack, if it publishes a port on a loopback address), "docker_socket" (its stack, if it
-          mounts Docker's socket).
+          mounts Docker's socket), "host_monitor" (its stack, if it mounts `/`, `/proc` or `/var/run`).
         * Service: "namespace_owner" (the lowercase names of its sidecar owners), "sidecar_stack" (its stack, if it has any).
         * Service and SlotPin: "host_path" (see manager/store/host_path_keys.py).
         """

@@ -20,6 +20,7 @@ from common.compose.sidecars import list_group_owner_names
 from common.model import (
     Config,
     ContainerSpec,
+    ListedHostname,
     Network,
     Node,
     PortConfig,
@@ -37,6 +38,7 @@ from common.model import (
     TaskSpec,
     TaskState,
     VolumePlacement,
+    WebCertificate,
 )
 from common.model.registry import repository_object_id
 from common.model.service import PRIVATE_SCOPE, UNLESS_TAKEN_SCOPE
@@ -44,11 +46,16 @@ from common.model.stop_reason import INTERRUPTIONS
 from common.net.address_numbers import address_to_int
 from common.project_paths import stack_of_project_volume
 from common.reasons import Reason
+from common.specs.bind_mounts import monitors_host
 from common.specs.docker_socket import is_docker_socket_mount
+from common.web.hostname_lists import find_listing_route
 from common.web.service_routes import (
+    covering_wildcard,
     defined_traefik_middlewares,
     explicit_web_routes,
+    login_hostnames,
     referenced_traefik_middlewares,
+    registered_domain,
     route_secret_and_config_ids,
 )
 from manager.store.host_path_keys import (
@@ -82,7 +89,7 @@ def _index_on(*fields: str, ignores_case: bool = False) -> Callable[[KeyExtracto
 
 TEMPLATE_KEY = "{{"
 _NUMBERED_NAME = re.compile(r"(.+)-\d+")
-_UNNAMED_KINDS = (Task, RegistryTag, RegistryManifest, RegistryBlob, RegistryContent)
+_UNNAMED_KINDS = (Task, ListedHostname, RegistryTag, RegistryManifest, RegistryBlob, RegistryContent)
 
 
 def normalized_name(object: Any) -> str:
@@ -92,7 +99,7 @@ def normalized_name(object: Any) -> str:
 
 
 def object_name(object: Any) -> str:
-    """Return the object's name as the user wrote it, or "" for tasks, unnamed nodes and registry objects."""
+    """Return the object's name as the user wrote it, or "" for tasks, unnamed nodes, listed hostnames and registry objects."""
     return "" if isinstance(object, _UNNAMED_KINDS) else object.spec.name
 
 
@@ -178,6 +185,11 @@ def _exclusive_task_keys(task: Task) -> Iterable[str]:
     key = "live" if task.desired_state.order <= TaskState.COMPLETE.order else "retired"
     keys = (key, f"service:{task.service_id}")
     return (*keys, "leased") if task.lease_id else keys
+
+
+def _limited_task_keys(task: Task) -> Iterable[str]:
+    """Return the service's ID if the kernel has killed one of the task's processes for memory, or has denied it a new one."""
+    return (task.service_id,) if task.status.memory_kills or task.status.failed_forks else ()
 
 
 def qualify_service_name(spec: ServiceSpec, name: str) -> str:
@@ -321,11 +333,17 @@ def _docker_socket_keys(service: Service) -> Iterable[str]:
     return _optional_key(service.spec.labels.get(STACK_LABEL, "")) if has_socket else ()
 
 
+def _host_monitor_keys(service: Service) -> Iterable[str]:
+    is_monitor = monitors_host(service.spec.task_template)
+    return _optional_key(service.spec.labels.get(STACK_LABEL, "")) if is_monitor else ()
+
+
 def _ingress_error_keys(node: Node) -> Iterable[str]:
     """Return "true" if the node reports an error of its firewall, its proxy or a route."""
     report = node.description
-    has_error = report.blocking_firewall_chain or report.proxy_error or report.route_errors or report.raw_config_errors
-    return ("true",) if has_error or report.health_port_error or report.forwarding_error else ()
+    has_route_error = report.route_errors or report.raw_config_errors or report.routes_at_share
+    has_node_error = report.blocking_firewall_chain or report.proxy_error or report.health_port_error
+    return ("true",) if has_route_error or has_node_error or report.forwarding_error else ()
 
 
 def placement_node_ids(placement: VolumePlacement) -> Iterable[str]:
@@ -340,6 +358,17 @@ def _route_keys(service: Service) -> Iterator[str]:
         yield "any"
         if any(route_secret_and_config_ids(service.spec)):
             yield "with files"
+        if find_listing_route(service.spec):
+            yield "listing"
+
+
+def _issued_domain_keys(certificate: WebCertificate) -> Iterable[str]:
+    return (registered_domain(certificate.spec.name),) if certificate.chain else ()
+
+
+def _listed_problem_keys(certificate: WebCertificate) -> Iterable[str]:
+    listing = certificate.listing
+    return ("true",) if listing and not listing.unused_since and (listing.dns_problem or certificate.error) else ()
 
 
 def _used_resource_keys(service: Service) -> Iterable[str]:
@@ -391,6 +420,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "overdue": _index_on("description.overdue_duties", "overdue_leader_duties")(
             lambda node: ("true",) if node.description.overdue_duties or node.overdue_leader_duties else ()
         ),
+        "overloaded": _index_on("overloads")(lambda node: ("true",) if node.overloads else ()),
         "http_port": _index_on("description.proxy_listen")(
             lambda node: (str(node.description.proxy_listen.http_port),)
         ),
@@ -442,6 +472,8 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "namespace_owner": _index_on("spec")(_namespace_owner_keys),
         "sidecar_stack": _index_on("spec")(_sidecar_stack_keys),
         "docker_socket": _index_on("spec")(_docker_socket_keys),
+        "host_monitor": _index_on("spec")(_host_monitor_keys),
+        "overloaded": _index_on("overloads")(lambda service: ("true",) if service.overloads else ()),
         "failing_requests": _index_on("request_failures")(
             lambda service: ("true",) if service.request_failures else ()
         ),
@@ -451,6 +483,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "routes": _index_on("spec")(_route_keys),
         "host": _index_on("spec")(
             lambda service: dict.fromkeys(route.host for route in explicit_web_routes(service.spec))
+        ),
+        "login_host": _index_on("spec")(
+            lambda service: dict.fromkeys(login_hostnames(explicit_web_routes(service.spec)))
         ),
         "defines_middleware": _index_on("spec")(lambda service: tuple(defined_traefik_middlewares(service.spec))),
         "uses_middleware": _index_on("spec")(lambda service: sorted(referenced_traefik_middlewares(service.spec))),
@@ -471,6 +506,18 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "short": _index_on("spec.copies", "replicas")(
             lambda placement: ("true",) if len(placement.replicas) < placement.spec.copies else ()
         ),
+    },
+    ListedHostname: {
+        "service": _index_on("service_id")(lambda entry: (entry.service_id,)),
+        "hostname": _index_on("hostname")(lambda entry: (entry.hostname,)),
+        "wildcard": _index_on("hostname")(lambda entry: (covering_wildcard(entry.hostname),)),
+        "ignored": _index_on("ignored_reason")(lambda entry: (entry.service_id,) if entry.ignored_reason else ()),
+    },
+    WebCertificate: {
+        "hostname": _index_on("spec")(lambda certificate: certificate.spec.names),
+        "origin": _index_on("listing")(lambda certificate: ("listed" if certificate.listing else "declared",)),
+        "issued_domain": _index_on("spec", "chain")(_issued_domain_keys),
+        "listed_problem": _index_on("listing", "error")(_listed_problem_keys),
     },
     Preview: {
         "group": _index_on("spec")(lambda preview: (preview.spec.group,)),
@@ -499,6 +546,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "slot": _index_on("service_id", "slot", "node_id", "job_iteration")(_slot_keys),
         "state": _index_on("status.state")(lambda task: (task.status.state,)),
         "exclusive": StoreIndex(_exclusive_task_keys, _exclusive_task_keys),
+        "limited": StoreIndex(_limited_task_keys, _limited_task_keys),
         "phase": StoreIndex(lambda task: (task.spec_version, task_phases(task)), task_phase_index_keys),
         "network": _index_on_task_definition(
             lambda task: [attachment.network_id for attachment in task.networks_attachments]

@@ -18,7 +18,9 @@ from common.compose.sidecars import list_owner_names
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import ContainerSpec, Service, ServiceSpec, UpdateStatus, Version
 from common.model.service import JobStatus
-from manager.state.scoped_view import view_for_caller
+from common.web.service_routes import explicit_web_routes, route_hostnames
+from manager.state.grants import create_repository_caller, name_update_author
+from manager.state.scoped_view import view_for_references
 from manager.state.services.network_names import SpecOrigin, assign_name_scopes
 from manager.state.services.policy import with_policy
 from manager.state.services.stable_version import (
@@ -55,19 +57,20 @@ from manager.state.tasks.specs import (
 from manager.state.volumes.default_pins import should_pin_first_slot
 from manager.state.volumes.volumes import single_writer_volume
 from manager.store.base import StoreView
+from manager.validation.commit_policy import CommitPolicy
 from manager.validation.confinement import (
-    authorize_aliases,
     authorize_run_arguments,
     authorize_spec,
     check_stack_access,
     check_stack_prefix,
 )
-from manager.validation.dashboard_domain import check_dashboard_ports_unclaimed
+from manager.validation.dashboard_domain import check_api_port_unclaimed, check_dashboard_ports_unclaimed
 from manager.validation.data_retention import has_stored_pin, with_retained_data, with_retention_label
 from manager.validation.data_store_scale import check_data_store_scale, with_servers_before_zero
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
 from manager.validation.inactive_settings import without_replicas_and_backups, without_scheduled_run
+from manager.validation.new_fields import check_new_fields_supported
 from manager.validation.node_policy import check_single_node_settings, with_node_policy
 from manager.validation.normalization import normalize_spec, uses_traefik_labels
 from manager.validation.preview_limits import check_task_count, limit_violations, with_group_defaults
@@ -86,7 +89,7 @@ from manager.validation.sidecars import check_confined_version, check_sidecar_gr
 from manager.validation.slot_pins import check_data_placement
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
 from manager.validation.volume_hooks import check_hooks_can_run
-from manager.validation.web import check_web_routes_unclaimed
+from manager.validation.web import check_hostname_list_supported, check_web_routes_unclaimed
 
 
 def _admit_spec(
@@ -104,7 +107,7 @@ def _admit_spec(
     With `keeps_limits`, `spec` is a version that is already deployed, so the changed limits of a preview's group do not apply.
     """
     old, service_id = (current.spec, current.id) if current else (ServiceSpec(), "")
-    visible = view_for_caller(view, identity, referenced_object_ids(old))
+    visible = view_for_references(view, identity, referenced_object_ids(old))
 
     known_ids = referenced_object_ids(old)
     if current and current.previous_spec:  # so that a refused rollback can name its objects
@@ -140,6 +143,8 @@ def _admit_spec(
     check_dashboard_ports_unclaimed(view, spec, old)
     check_published_ports(view, spec, service_id)
     check_web_routes_unclaimed(view, spec, old, service_id)
+    check_hostname_list_supported(view, spec, old)
+    check_new_fields_supported(view, spec, old)
     check_ignored_settings(view, spec, old)
     check_service_limits(view, spec, old, service_id)
     _check_update_order(view, spec, old)
@@ -154,8 +159,8 @@ def _admit_spec(
         requested = spec
         spec = assign_name_scopes(view, requested, old, identity, SpecOrigin.DEPLOYED if keeps_limits else origin)
         if identity.role == DEPLOY:
-            authorize_aliases(view, requested, spec, old, identity)
-            authorize_spec(view, current, spec, identity)
+            authorize_spec(view, current, spec, identity, requested=requested, origin=origin, planned=planned)
+            check_api_port_unclaimed(view, spec, old)
 
     # 6. Keep tasks with their group and their data. This comes last, because the errors name other services and nodes.
     check_sidecar_group(view, spec, old, identity, is_stack_deploy=planned is not None)
@@ -210,7 +215,7 @@ def admit_service_update(
     updated = with_servers_before_zero(view, service, with_policy(updated))
     updated = replace(advance_job_iteration(view, service, updated), update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
-        updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
+        updated = replace(updated, updated_by=name_update_author(identity))
     updated = _with_released_generation(service, with_stable_version(view, service, updated))
     if planned is None:
         updated = with_direct_update(service, updated)
@@ -287,7 +292,7 @@ def restore_data_retention(view: StoreView, service: Service) -> Service:
 
 def release_from_confinement(service: Service) -> Service:
     """Return the service as an admin's, after an admin's deploy has admitted the same spec. This is not an update."""
-    return replace(service, spec=replace(service.spec, confined=False))
+    return replace(service, spec=replace(service.spec, confined=False, from_commit=False))
 
 
 def with_name_scopes(service: Service, admitted: Service) -> Service:
@@ -357,6 +362,11 @@ def _check_added_hostnames(view: StoreView, old: ServiceSpec, spec: ServiceSpec)
     """Check the routes that a stored spec gains from Traefik labels."""
     if preview := find_preview_policy(view, stack_of(spec), DAEMON):
         preview.reject(Service(id="", spec=spec), preview.spec_violations(spec))
+    elif spec.from_commit:
+        policy = CommitPolicy(view, create_repository_caller("", stack_of(spec)))
+        for name in sorted(route_hostnames(explicit_web_routes(spec)) - route_hostnames(explicit_web_routes(old))):
+            if reason := policy.describe_claim(name):
+                raise policy.violation_error(Service(id="", spec=spec), reason)
     else:
         check_added_hostnames_granted(view, old, spec)
 

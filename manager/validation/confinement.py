@@ -2,11 +2,12 @@
 
 Admission passes each of their service specs to `authorize_spec`. `authorize_changes` checks who owns the objects in a transaction.
 The rules are in confinement_policy.py. preview_policy.py extends them for previews, which are confined whoever the caller is.
+commit_policy.py adapts them to the commits of a followed repository.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -31,21 +32,42 @@ from manager.state.scoped_view import (
     caller_owns_name,
     view_for_caller,
 )
-from manager.state.services.network_names import list_new_private_names
+from manager.state.services.network_names import SpecOrigin, list_new_private_names
+from manager.state.services.taken_names import has_other_stacks_prefix
 from manager.store.base import Change, DeleteObject, PutObject, StoredObject, StoreView
-from manager.validation.confinement_policy import ConfinementPolicy, describe_role
+from manager.validation.commit_policy import CommitPolicy, create_policy
+from manager.validation.confinement_policy import ConfinementPolicy, PolicyViolation, describe_role
 from manager.validation.preview_policy import check_preview_objects
+from manager.validation.traefik import PlannedMiddlewares
 
 _NAME_PREFIX_ERROR = "must be named STACK_NAME, where STACK is one of your stacks"
 
 
-def authorize_spec(view: StoreView, current: Service | None, spec: ServiceSpec, identity: Caller) -> None:
-    """Raise PolicyViolation if a deploy user is not allowed to store `spec` in `current`, or in a new service."""
-    policy = ConfinementPolicy(view, identity)
+def authorize_spec(
+    view: StoreView,
+    current: Service | None,
+    spec: ServiceSpec,
+    identity: Caller,
+    *,
+    requested: ServiceSpec,
+    origin: SpecOrigin,
+    planned: PlannedMiddlewares | None,
+) -> None:
+    """Raise PolicyViolation with all reasons why a caller with the deploy role cannot store `spec` in `current`, or in a new service.
+
+    `requested` is the spec before the scopes of its names were assigned.
+    """
+    policy = create_policy(view, identity)
     service = Service(id=current.id if current else "", spec=spec)
     policy.check_owner(service)
-    for reason in policy.service_violations(current, service):
-        raise policy.violation_error(service, reason)
+
+    reasons = [*_alias_violations(view, requested, spec, current.spec if current else ServiceSpec(), identity)]
+    reasons += policy.service_violations(current, service)
+    reasons += policy.claim_violations(spec, is_from_history=origin in (SpecOrigin.HISTORY, SpecOrigin.DEPLOYED))
+    if isinstance(policy, CommitPolicy) and origin is SpecOrigin.FILES:
+        reasons += policy.file_violations(current, spec, planned)
+    if reasons:
+        raise policy.violation_error(service, "; ".join(dict.fromkeys(reasons)))
 
 
 def authorize_run_arguments(view: StoreView, service: Service, identity: Caller) -> None:
@@ -109,23 +131,30 @@ def _records_own_former_mounts(before: StoredObject | None, change: Change, iden
 def check_stack_prefix(view: StoreView, kind: type[Any], name: str) -> None:
     """Raise Forbidden unless a deploy user's new object is named STACK_NAME, where STACK is one of the user's stacks.
 
-    This prevents users from taking other stacks' names or probing whether those names exist.
+    This prevents users from taking other stacks' names or probing whether those names exist. A commit can take any free name.
     """
     identity = caller.current_caller()
     if caller_owns_name(view, identity, name):
         return
-    if not view_for_caller(view, identity).find(kind, "name", name):
-        kind_name = kind_noun(kind)
+    if view_for_caller(view, identity).find(kind, "name", name):
+        return
+
+    kind_name = kind_noun(kind)
+    if identity.is_repository:
+        if view.find(kind, "name", name.lower()) or has_other_stacks_prefix(view, identity.stacks[0], name):
+            reason = f"has a name that is used or reserved outside the stack: the repository {describe_role(identity)}"
+            raise PolicyViolation(f"{kind_name} {name} {reason}", (kind_name, name))
+    else:
         raise Forbidden(
             f"{kind_name} {name} {_NAME_PREFIX_ERROR}: user {identity.name} {describe_role(identity)}",
             (kind_name, name),
         )
 
 
-def authorize_aliases(
+def _alias_violations(
     view: StoreView, requested: ServiceSpec, spec: ServiceSpec, old: ServiceSpec, user: Caller
-) -> None:
-    """Raise PolicyViolation for a new alias that is of no use as a private name: a domain name, or one of another stack."""
+) -> Iterator[str]:
+    """Describe each new alias that is of no use as a private name: a domain name, or one of another stack."""
     owners = StackOwnership(view, user.stacks)
     key = compose_service_key(spec.name, spec.labels)
     aliases = {
@@ -135,11 +164,10 @@ def authorize_aliases(
         for name in names:
             alias = aliases.get((network.id, name), key)
             if alias != key and ("." in alias or owners.owner_of_name(alias)):
-                reason = (
+                yield (
                     f"is not allowed to use the alias {alias} on shared network {network.spec.name} (expected "
                     "STACK_NAME, where STACK is one of your stacks)"
                 )
-                raise ConfinementPolicy(view, user).violation_error(Service(id="", spec=spec), reason)
 
 
 def check_stack_access(name: str, identity: Caller) -> None:

@@ -39,6 +39,7 @@ from common.specs.project_mounts import mounted_image
 from common.specs.single_node import referenced_service
 from common.specs.volume_labels import parse_placement_spec
 from common.text.image_reference import parse_reference
+from common.web.hostname_lists import HOSTNAME_LIST_GRANT
 from common.web.service_routes import explicit_web_routes
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.scoped_view import (
@@ -51,7 +52,20 @@ from manager.state.tasks.sidecars import list_connected_services, with_template
 from manager.state.tasks.specs import is_same_task_template, task_template_at_version
 from manager.store.base import StoredObject, StoreView
 from manager.store.indices import object_name
-from manager.validation.hostname_grants import grant_command, is_hostname_granted, private_hostname_patterns
+from manager.validation.hostname_claims import (
+    covers_other_http_site,
+    find_taken_hostname,
+    is_address_held,
+    is_external_login_hostname,
+    map_addresses_to_hostnames,
+    map_passthrough_wildcards,
+)
+from manager.validation.hostname_grants import (
+    grant_command,
+    is_granted_by_name,
+    is_hostname_granted,
+    private_hostname_patterns,
+)
 
 ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # these keep logs on the node
 _LOG_SIZE_OPTIONS = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")
@@ -121,6 +135,44 @@ class ConfinementPolicy:
             for reason in self._template_violations(readers, after):
                 yield f"{reason}, so only an admin can change its labels, which its templates can read"
 
+    def claim_violations(self, spec: ServiceSpec, *, is_from_history: bool) -> Iterator[str]:
+        """Describe the routes that would take requests from another stack. Those that the stack already has are allowed."""
+        stack = spec.labels.get(STACK_LABEL, "")
+        for address, name in map_addresses_to_hostnames(spec).items():
+            reason = self.describe_claim(name)
+            if reason and not is_address_held(self._view, stack, address, includes_history=is_from_history):
+                yield reason
+
+        for address, name in map_passthrough_wildcards(spec).items():
+            is_claim = covers_other_http_site(self._view, name, self._caller.has_stack)
+            if is_claim and not is_address_held(self._view, stack, address, includes_history=is_from_history):
+                yield (
+                    f"is not allowed to use {name} with TLS passthrough, because it would get the HTTPS requests for "
+                    "another stack's hostname"
+                )
+
+    def describe_claim(self, name: str) -> str:
+        """Return why a new route cannot have a hostname that is granted, or "". Only a grant by name lets stacks share one."""
+        if is_granted_by_name(name, self._granted_hostnames) or any(self._hostname_violations(name)):
+            return ""
+        taken = find_taken_hostname(self._view, name, self._caller.has_stack)
+        if not taken:
+            return self._describe_login_claim(name)
+        if taken != name:
+            return (
+                f"is not allowed to use the hostname {name}, because it would get requests for another stack's hostname"
+            )
+
+        reason = f"is not allowed to use the hostname {name}, because another stack serves it"
+        if self._user and not name.startswith("*"):
+            reason += f" (an admin can share it with `{grant_command(self._user.name, self._granted_hostnames, name)}`)"
+        return reason
+
+    def _describe_login_claim(self, name: str) -> str:
+        if is_external_login_hostname(self._view, name, self._caller.has_stack):
+            return f"is not allowed to use the hostname {name}, which checks the logins of another stack (forward_auth)"
+        return ""
+
     def _active_templates(self, before: Service, after: Service) -> list[TaskSpec]:
         """Return every template that the service's tasks are running or could start with."""
         tasks = self._view.find(Task, "service", before.id)
@@ -184,6 +236,9 @@ class ConfinementPolicy:
                 yield from self._reference_violations(field, value)
             case Rule.HOSTNAME:
                 yield from self._hostname_violations(value)
+            case Rule.HOSTNAME_LIST:
+                if HOSTNAME_LIST_GRANT not in self._granted_hostnames:
+                    yield f"is not allowed to set hostnames_from{self._describe_grant(HOSTNAME_LIST_GRANT)}"
             case Rule.IMAGE:
                 yield from self._image_violations(value)
             case Rule.CONTAINER_NAME:
@@ -221,10 +276,12 @@ class ConfinementPolicy:
         granted, private = self._granted_hostnames, private_hostname_patterns(self._caller.stacks)
         if is_hostname_granted(name, granted) or is_hostname_granted(name, private):
             return
-        reason = f"is not allowed to use the hostname {name}"
-        if self._user:
-            reason += f" (an admin can allow it with `{grant_command(self._user.name, granted, name)}`)"
-        yield reason
+        yield f"is not allowed to use the hostname {name}{self._describe_grant(name)}"
+
+    def _describe_grant(self, name: str) -> str:
+        if self._user is None:
+            return ""
+        return f" (an admin can allow it with `{grant_command(self._user.name, self._granted_hostnames, name)}`)"
 
     def _mount_violations(self, mount: Mount) -> Iterator[str]:
         if mount.type not in ("volume", "tmpfs", "image"):
@@ -233,13 +290,16 @@ class ConfinementPolicy:
         if driver is not None and (driver.name not in ("", "local") or driver.options):
             yield "is not allowed to set a volume driver or driver options, which can expose host directories and devices"
         if mount.type == "volume" and mount.source:
-            yield from self._name_violations("volume", mount.source)
+            yield from self._volume_violations(mount.source)
         if image := mounted_image(mount):
             yield from self._image_violations(image)
         if mount.volume_options:
             with suppress(ValueError):  # invalid labels have no effect
                 placement = parse_placement_spec(mount.source, mount.volume_options.labels)
                 yield from (violation.reason for violation in self.struct_violations(placement))
+
+    def _volume_violations(self, name: str) -> Iterator[str]:
+        return self._name_violations("volume", name)
 
     def _reference_violations(self, field: DeclaredField, id: str) -> Iterator[str]:
         view = self._view
@@ -284,7 +344,8 @@ class ConfinementPolicy:
         return PolicyViolation(f"{kind} {name} {reason}: {self._describe_confinement()}", (kind, object.id or name))
 
     def _describe_confinement(self) -> str:
-        return f"user {self._caller.name} {describe_role(self._caller)}"
+        subject = "the repository" if self._caller.is_repository else f"user {self._caller.name}"
+        return f"{subject} {describe_role(self._caller)}"
 
 
 def describe_role(identity: Caller) -> str:

@@ -1,4 +1,4 @@
-"""Validates the dashboard's domain, and keeps services away from its hostname and from the proxy's ports."""
+"""Validates the dashboard's domain, and keeps services away from its hostname and from the ports of the proxy and the API."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from ipaddress import ip_network
 from itertools import chain
 from typing import NamedTuple
 
-from common.errors import Conflict, InvalidArgument
+from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Cluster, Service, ServiceSpec, Task
 from common.notation.web import normalize_hostname
+from common.protocol.node_access import DEFAULT_API_PORT, parse_api_port
 from common.web.service_routes import explicit_web_routes, is_private_hostname, route_hostnames
 from manager.state.services.dependencies import is_update_in_progress
 from manager.state.services.stable_version import is_unproven
@@ -117,6 +118,17 @@ def check_dashboard_ports_unclaimed(view: StoreView, spec: ServiceSpec, old: Ser
                 f"port '{port}/tcp' is already in use by the proxy for the dashboard's domain: "
                 "give this service a route (--web, or x-shoal.web), or publish another port"
             )
+
+
+def check_api_port_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
+    """Raise Forbidden if a deploy user's `spec` newly publishes the TCP API's port, which would keep an admin from enabling it."""
+    added = _list_added_ports(spec, old)
+    if not added:
+        return
+    for cluster in view.all(Cluster):
+        port = parse_api_port(cluster.spec.labels) or DEFAULT_API_PORT
+        if f"{port}/tcp" in added:
+            raise Forbidden(f"port '{port}/tcp' is reserved for the cluster's TCP API: publish another port")
 
 
 def with_proxy_port_guard(view: StoreView, changes: Sequence[Change]) -> Sequence[Change]:

@@ -15,7 +15,7 @@ from common.errors import InvalidArgument
 from common.model import ContainerSpec, Service, ServiceSpec
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.volume_placement import is_shared_storage
-from manager.state.software import has_server_command, is_data_store
+from manager.state.software import is_data_server
 from manager.state.tasks.slots import desired_replicas, has_job_mode
 from manager.state.volumes.data_directories import find_data_directories
 from manager.state.volumes.volumes import single_writer_volume
@@ -58,8 +58,7 @@ def _count_servers(view: StoreView, service: Service) -> dict[str, int]:
     if count is None or count < 2 or has_job_mode(service):
         return {}
 
-    is_server = is_data_store(spec) and (has_server_command(spec) or bool(service.listening_ports))
-    if not is_server or _has_own_node_and_files(view, service):
+    if not is_data_server(service) or _has_own_node_and_files(view, service):
         return {}
     return {source: count for source in find_data_directories(spec) if not _PER_TASK_TEMPLATE.search(source)}
 

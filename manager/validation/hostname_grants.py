@@ -7,8 +7,11 @@ from collections.abc import Collection, Iterable, Iterator
 from common.compose.names import STACK_LABEL
 from common.errors import Conflict, Forbidden
 from common.model import Service, ServiceSpec, User, UserSpec
+from common.web.hostname_lists import HOSTNAME_LIST_GRANT, find_listing_route
 from common.web.service_routes import PRIVATE_TLDS, explicit_web_routes, route_hostnames
+from manager.state.grants import is_stack_granted
 from manager.store.base import StoreView
+from manager.validation.hostname_claims import find_taken_hostname
 
 
 def private_hostname_patterns(stacks: Iterable[str]) -> list[str]:
@@ -20,6 +23,18 @@ def is_hostname_granted(name: str, patterns: Collection[str]) -> bool:
     """Return whether `patterns` contains the name, or a wildcard for any of its parent domains."""
     labels = name.split(".")
     return name in patterns or any(".".join(("*", *labels[start:])) in patterns for start in range(1, len(labels)))
+
+
+def is_granted_by_name(name: str, patterns: Collection[str]) -> bool:
+    return name in patterns and not name.startswith("*")
+
+
+def find_unshared_hostname(view: StoreView, users: Collection[UserSpec], stack: str, name: str) -> str:
+    """Return the hostname that a route of the stack shares with a stack outside its `users`, unless they were granted it by name."""
+    if any(is_granted_by_name(name, user.web) for user in users):
+        return ""
+    own = {stack, *(other for user in users for other in user.stacks)}
+    return find_taken_hostname(view, name, lambda other: is_stack_granted(view, other, own))
 
 
 def grant_command(user: str, granted: Iterable[str], name: str) -> str:
@@ -42,6 +57,10 @@ def check_added_hostnames_granted(view: StoreView, old: ServiceSpec, spec: Servi
         if not is_hostname_granted(name, granted):
             grant = f", or run `{grant_command(users[0].name, users[0].web, name)}`" if users else ""
             raise Forbidden(f"no user of stack {stack} is allowed to use the hostname {name}: remove the label{grant}")
+        if find_unshared_hostname(view, users, stack, name):
+            raise Forbidden(
+                f"stack {stack} is not allowed to use the hostname {name}, which another stack serves: remove the label"
+            )
 
 
 def check_revoked_hostnames_unused(view: StoreView, before: UserSpec, after: UserSpec) -> None:
@@ -66,7 +85,13 @@ def _granted_patterns(users: Iterable[UserSpec], stack: str) -> set[str]:
 
 def _served_hostnames(service: Service) -> Iterator[str]:
     """Yield the service's hostnames. During an update, include the previous spec's, which a rollback would restore."""
-    yield from sorted(route_hostnames(explicit_web_routes(service.spec)))
+    yield from _required_grants(service.spec)
     is_updating = service.canary_state or (service.update_status and service.update_status.state == "updating")
     if is_updating and service.previous_spec:
-        yield from sorted(route_hostnames(explicit_web_routes(service.previous_spec)))
+        yield from _required_grants(service.previous_spec)
+
+
+def _required_grants(spec: ServiceSpec) -> Iterator[str]:
+    yield from sorted(route_hostnames(explicit_web_routes(spec)))
+    if find_listing_route(spec):
+        yield HOSTNAME_LIST_GRANT

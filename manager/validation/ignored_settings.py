@@ -16,6 +16,7 @@ from common.compose.names import (
     COMPOSE_MODE_LABEL,
     DEFAULT_RESTART_LABEL,
     EXPOSE_LABEL,
+    HOOK_INHERITS_LABEL,
     NO_AUTOMATIC_ROUTE_LABEL,
     OWNER_VERSIONS_LABEL,
     PREVIEW_DEFAULTS_LABEL,
@@ -37,7 +38,7 @@ from common.project_paths import DELIVERY_LABELS, PATH_KIND_LABEL
 from common.specs.volume_labels import LABEL_PREFIX, PLACEMENT_LABELS, volume_placement_labels
 from common.specs.volume_placement import has_volume_affinity
 from common.text.suggest import did_you_mean, is_near_miss
-from common.web.service_routes import explicit_web_routes
+from common.web.service_routes import explicit_web_routes, is_localhost_name
 from manager.state.backups.backup_targets import is_backup_target_missing
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
@@ -63,6 +64,7 @@ _SERVICE_LABELS = (
     COMPOSE_MODE_LABEL,
     DEFAULT_RESTART_LABEL,
     EXPOSE_LABEL,
+    HOOK_INHERITS_LABEL,
     NO_AUTOMATIC_ROUTE_LABEL,
     RETAINS_DATA_LABEL,
     VOLUMES_RENEWED_LABEL,
@@ -152,6 +154,8 @@ def _dropped_by_mode(route: WebRoute) -> Iterator[IgnoredSetting]:
     if route.tls == TLS_OFF:
         for key in filter(settings.get, ("certificate", "client_ca", "hsts")):
             yield IgnoredSetting(f"{key} has no effect because the route serves only HTTP", key in _ACCESS_CONTROLS)
+    if route.hostnames_from and is_localhost_name(route.host):
+        yield IgnoredSetting("hostnames_from has no effect because only the node itself can reach the route")
     if not route.path:
         for key in filter(settings.get, ("strip", "string_prefix")):
             yield IgnoredSetting(f"{key} has no effect because the address has no path")

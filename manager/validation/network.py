@@ -8,7 +8,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from common.errors import Conflict, Forbidden, InvalidArgument, Unsupported
 from common.ids import check_name
 from common.model import IPAMPool, Network, NetworkSpec, Node
-from common.model.network import ENCRYPTED
+from common.model.network import BUILD_NETWORK_NAME, ENCRYPTED
 from common.net.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
 from manager.scheduling.allocator.networks import VNI_OPTION, subnets_with_networks
 from manager.scheduling.allocator.services import all_published_ports
@@ -24,6 +24,8 @@ SUPPORTED_OPTIONS = (VNI_OPTION, MTU_OPTION, MTU_OPTION_ALIAS, ENCRYPTED)
 def check_network(view: StoreView, spec: NetworkSpec) -> None:
     """Raises InvalidArgument, Conflict (overlapping subnet or duplicate VXLAN ID) or Forbidden (second ingress network)."""
     check_name("network", spec.name)
+    if spec.name == BUILD_NETWORK_NAME:  # a node would attach every stack's builds to it
+        raise InvalidArgument(f"network name {spec.name} is reserved for builds: choose another name")
     check_labels(spec.labels)
     if spec.driver != "overlay":
         raise InvalidArgument(f"driver {spec.driver!r} does not support swarm-scoped networks: use overlay")

@@ -31,6 +31,7 @@ from manager.state.scoped_view import view_for_caller
 from manager.state.services.network_names import hide_aliases
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement_policy import ConfinementPolicy, PolicyViolation, Violation, with_label_routes
+from manager.validation.hostname_claims import find_taken_hostname
 from manager.validation.hostname_grants import is_hostname_granted, private_hostname_patterns
 from manager.validation.shared_middlewares import stack_of
 
@@ -109,7 +110,7 @@ class PreviewPolicy(ConfinementPolicy):
         self._visible = view_for_caller(view, identity, referenced_ids)  # errors reveal nothing about other objects
 
     def confine(self, spec: ServiceSpec) -> ServiceSpec:
-        """Mark the spec as confined, and hide its aliases on the group's networks from other stacks."""
+        """Mark the spec as confined, drop `hostnames_from`, and hide its aliases on the group's networks from other stacks."""
         networks = []
         for attachment in spec.task_template.networks or spec.networks:
             if self._is_group_network(attachment):
@@ -117,7 +118,10 @@ class PreviewPolicy(ConfinementPolicy):
             else:
                 networks.append(attachment)
         template = replace(spec.task_template, networks=networks)
-        return replace(spec, confined=True, task_template=template, networks=networks if spec.networks else [])
+        spec = replace(spec, web=[replace(route, hostnames_from="") for route in spec.web])
+        return replace(
+            spec, confined=True, from_commit=False, task_template=template, networks=networks if spec.networks else []
+        )
 
     def reject(self, object: Service | Network | Secret | Config | Volume, violations: Iterable[Violation]) -> None:
         """Raise PolicyViolation if there are violations."""
@@ -222,14 +226,11 @@ class PreviewPolicy(ConfinementPolicy):
             yield f"is not allowed to use the hostname {name} (expected {main} or NAME-{main})"
             return
 
-        wildcard = "*." + name.partition(".")[2]
-        for served in dict.fromkeys((name, wildcard)):
-            services = (*self._view.find(Service, "host", served), *self._view.find(Service, "redirect", served))
-            if self._includes_other_stack(services):
-                yield (
-                    f"is not allowed to use the hostname {name}, because another stack serves {served} "
-                    "(an admin can give the group a domain of its own)"
-                )
+        if served := find_taken_hostname(self._view, name, self.identity.has_stack, includes_wildcards=True):
+            yield (
+                f"is not allowed to use the hostname {name}, because another stack serves {served} "
+                "(an admin can give the group a domain of its own)"
+            )
 
     def _mount_violations(self, mount: Mount) -> Iterator[str]:
         yield from super()._mount_violations(mount)
@@ -238,9 +239,6 @@ class PreviewPolicy(ConfinementPolicy):
             stacks = {stack_of(service.spec) for service in referencing_services(references, ReferenceReason.SPEC)}
             if stacks and self.stack not in stacks:
                 yield f"is not allowed to use volume {mount.source}, which another stack mounts"
-
-    def _includes_other_stack(self, services: Iterable[Service]) -> bool:
-        return any(stack_of(service.spec) != self.stack for service in services)
 
     def _name_violations(self, noun: str, name: str) -> Iterator[str]:
         if not self.is_own_name(name):

@@ -260,7 +260,10 @@ def _check_reserved_ports(view: StoreView, requested: Mapping[str, str]) -> None
     wireguard_enabled = any(network.encrypted for network in view.all(Network))
     for protocol, number, purpose in reserved_ports(view, wireguard_enabled=wireguard_enabled):
         if f"{number}/{protocol}" in requested:
-            raise InvalidArgument(f"port '{number}/{protocol}' is already in use by the cluster for {purpose}")
+            text = f"port '{number}/{protocol}' is already in use by the cluster for {purpose}"
+            if (protocol, number, purpose) not in reserved_ports(view, wireguard_enabled=False):
+                text += ": change wireguard-port on the nodes, or run `shoal swarm update --data-path-encryption=off`"
+            raise InvalidArgument(text)
 
 
 def _check_ports_of_other_services(view: StoreView, requested: Mapping[str, str], service_id: str) -> None:

@@ -121,8 +121,8 @@ def _check_resources(limits: Limit, reservations: Reservation) -> None:
             raise InvalidArgument(f"invalid cpu value {part.nano_cpus / 1e9:g}: Must be at least {MIN_CPUS / 1e9:g}")
         if part.memory_bytes and part.memory_bytes < MIN_MEMORY:
             raise InvalidArgument(f"invalid memory value {part.memory_bytes}: Must be at least 4MiB")
-    if limits.pids < 0:
-        raise InvalidArgument(f"invalid pids value {limits.pids}: must not be negative")
+    if limits.pids < -1:
+        raise InvalidArgument(f"invalid pids value {limits.pids}: use -1 for unlimited")
     for resource in reservations.generic_resources:
         if not resource.kind or (resource.discrete and resource.discrete.value < 1):
             raise InvalidArgument("invalid generic resource: a kind and a count of at least 1 are required")

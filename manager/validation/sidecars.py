@@ -21,6 +21,7 @@ from manager.state.tasks.sidecars import (
 )
 from manager.state.tasks.slots import desired_replicas, service_mode_name
 from manager.store.base import StoreView
+from manager.validation.commit_policy import create_policy
 from manager.validation.confinement_policy import ConfinementPolicy
 from manager.validation.shared_middlewares import stack_of
 
@@ -153,7 +154,7 @@ def list_confined_versions(view: StoreView, service: Service) -> list[ServiceSpe
 
 
 def _create_policy(view: StoreView, spec: ServiceSpec) -> ConfinementPolicy:
-    return ConfinementPolicy(view, Caller(role=DEPLOY, stacks=(stack_of(spec),)))
+    return create_policy(view, Caller(role=DEPLOY, stacks=(stack_of(spec),), is_repository=spec.from_commit))
 
 
 def sidecar_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:

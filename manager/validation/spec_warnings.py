@@ -26,6 +26,9 @@ from manager.validation.ignored_settings import ignored_setting_warnings
 from manager.validation.sidecars import sidecar_warnings
 from manager.validation.traefik import traefik_label_warnings
 
+# The last part of the image names of tools that recreate containers. `all-in-one` is Nextcloud's.
+_IMAGE_UPDATERS = ("watchtower", "ouroboros", "wud", "whats-up-docker", "tugtainer", "all-in-one")
+
 
 def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     """Yield the warnings for an admitted spec. Creates, updates, rollbacks, deploys and their plans all report them."""
@@ -38,6 +41,7 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from traefik_label_warnings(view, spec)
     yield from _docker_socket_warnings(view, spec)
     yield from _socket_directory_warnings(spec)
+    yield from _image_updater_warnings(spec)
     yield from _docker_volume_warnings(view, spec)
     yield from _runtime_warnings(view, spec)
     yield from _privileged_device_warnings(view, spec)
@@ -95,6 +99,18 @@ def _socket_directory_warnings(spec: ServiceSpec) -> Iterator[str]:
         yield (
             f"the docker.sock in the mounted directory {directory} leads to Docker on a node that has Docker, or installs it "
             "later: to always reach Shoal, also mount /var/run/docker.sock:/docker.sock, and make the service use /docker.sock"
+        )
+
+
+def _image_updater_warnings(spec: ServiceSpec) -> Iterator[str]:
+    container = spec.task_template.container_spec
+    if container is None or not runtime_policy(spec.labels).runs_unmodified_files:
+        return
+    repository = container.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+    if repository in _IMAGE_UPDATERS:
+        yield (
+            "this tool cannot update services, including its own, because their containers refer to images by digest. "
+            "`shoal status` and `shoal image check` report newer images, and `shoal service upgrade` deploys them"
         )
 
 

@@ -19,6 +19,7 @@ from common.volume_pool import AUTO, VOLUME_POOL_HELP, describe_unmounted_pool, 
 from shoal.development import check_can_be_development_node
 from shoal.install import docker_shim, firewall, service, steps
 from shoal.install.development import choose_development_pool, plan_dev_setting
+from shoal.install.forwarding import plan_closed_forwarding
 from shoal.install.single_node_stacks import check_stacks_run_without_dev
 from shoal.install.teardown import plan_teardown
 from shoal.live_upgrade import check_live_upgrade, find_last_version
@@ -107,6 +108,7 @@ def _plan_installation(args: argparse.Namespace) -> list[steps.SetupStep]:
     volume_pool = choose_development_pool(args.volume_pool) if settings.dev else args.volume_pool
     plan = [
         *plan_dev_setting(args.dev, is_set=was_dev),
+        *(plan_closed_forwarding(settings.root) if args.close_forwarding else ()),
         *firewall.plan_initial_rules(opt_out=args.no_firewall, outbound_only=settings.dev),
         *steps.plan_install(volume_pool, has_data=bool(find_last_version(settings.root))),
     ]
@@ -131,6 +133,8 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
         parser.error("--volume-pool cannot be combined with --remove or --firewall")
     if args.dev is not None and (args.remove or args.firewall):
         parser.error("--dev and --no-dev cannot be combined with --remove or --firewall")
+    if args.close_forwarding and (args.remove or args.firewall or args.docker_command):
+        parser.error("--close-forwarding cannot be combined with --remove, --firewall or --docker-command")
     if args.docker_command and (args.remove or args.dev is not None or args.volume_pool != AUTO):
         parser.error("--docker-command can be combined only with --yes")
     return args
@@ -154,6 +158,11 @@ def _parser() -> argparse.ArgumentParser:
         "--dev",
         action=argparse.BooleanOptionalAction,
         help="Make this a development node, such as a laptop, or a regular node again (default: keep the current choice)",
+    )
+    parser.add_argument(
+        "--close-forwarding",
+        action="store_true",
+        help="Stop routing from this node's uplinks to other hosts, as on a new installation",
     )
     parser.add_argument("--volume-pool", default=AUTO, metavar="POOL", help=VOLUME_POOL_HELP)
     parser.add_argument(

@@ -30,6 +30,7 @@ from worker.host.docker_socket import DockerSocketPath
 
 UNIT_FILE = Path("/etc/systemd/system/shoald.service")
 SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # sorts early, so that other files override it
+MODULES_FILE = Path("/etc/modules-load.d/shoal.conf")  # systemd loads these before it applies SYSCTL_FILE
 NEEDRESTART_FILE = Path("/etc/needrestart/conf.d/shoal.conf")
 _NEEDRESTART_RULE = """\
 # An unattended restart of shoald can reschedule tasks, and locks a manager that uses autolock.
@@ -74,6 +75,7 @@ def plan_install(volume_pool: str = OFF, *, has_data: bool = False) -> Iterator[
         yield SetupStep(pool.describe(), partial(_create_requested_pool, pool))
     if SYSTEMD_RUN_DIR.is_dir():
         yield from _kernel_limit_steps()
+        yield from _conntrack_module_steps()
         yield from _needrestart_steps()
         text = render_systemd_unit(shoald_path())
         if not UNIT_FILE.exists() or UNIT_FILE.read_text() != text:
@@ -185,7 +187,7 @@ def plan_uninstall() -> Iterator[SetupStep]:
         yield _command_step("systemctl", "disable", "--now", UNIT_FILE.name)
         yield SetupStep(f"remove {UNIT_FILE}", UNIT_FILE.unlink)
         yield _command_step("systemctl", "daemon-reload")
-    for file in (SYSCTL_FILE, NEEDRESTART_FILE):
+    for file in (SYSCTL_FILE, MODULES_FILE, NEEDRESTART_FILE):
         if file.exists():
             yield SetupStep(f"remove {file}", file.unlink)
     if DOCKER_SOCKET.own_path.exists():  # a killed daemon leaves it behind
@@ -245,8 +247,22 @@ def _kernel_limit_steps() -> Iterator[SetupStep]:
     )
     if text != current:
         yield SetupStep(f"write {SYSCTL_FILE}", lambda: _write(SYSCTL_FILE, text))
+    if any(limit.name in text for limit in kernel_limits.CONNTRACK_LIMITS) and not MODULES_FILE.exists():
+        yield SetupStep(f"write {MODULES_FILE}", partial(_write, MODULES_FILE, f"{kernel_limits.CONNTRACK_MODULE}\n"))
     for limit in low:
         yield SetupStep(f"sysctl {limit.name}={limit.minimum}", partial(_set_sysctl, limit))
+
+
+def _conntrack_module_steps() -> Iterator[SetupStep]:
+    is_loaded = any(limit.path.exists() for limit in kernel_limits.CONNTRACK_LIMITS)
+    if not is_loaded and shutil.which("modprobe"):
+        yield SetupStep(f"modprobe {kernel_limits.CONNTRACK_MODULE}, and raise its limits if low", _load_conntrack)
+
+
+def _load_conntrack() -> None:
+    _spawn(("modprobe", kernel_limits.CONNTRACK_MODULE)).wait()  # fails in a container, which leaves nothing to raise
+    for step in _kernel_limit_steps():
+        step.run()
 
 
 def _set_sysctl(limit: kernel_limits.KernelLimit) -> None:

@@ -20,7 +20,8 @@ from shoal.directory_lock import ROOT_MODE, lock_directory
 from shoal.install.steps import SetupStep
 from shoal.processes import list_container_pids, list_helper_pids
 from worker.images.overlay import read_mount_table
-from worker.network.firewall.host_forwarding import list_declared_versions, read_claimed_versions
+from worker.network.firewall.declared_forwarding import list_declared_versions
+from worker.network.firewall.host_forwarding import list_closed_versions, read_claimed_versions
 from worker.network.firewall.port_listeners import ListenerKeeper
 from worker.network.kernel import links, nft, rtnl
 from worker.network.kernel.netlink import NetlinkSocket
@@ -76,8 +77,7 @@ def _remove_networks(settings: DaemonSettings) -> None:
         links.remove_interface(name)
     remove_wireguard_go_device(settings.wireguard_interface)
 
-    if settings.dev:
-        _turn_forwarding_off(settings)
+    _turn_forwarding_off(settings)
 
     name = settings.nft_table
     nat_tables = [name, f"{name}_svc"]
@@ -90,7 +90,7 @@ def _remove_networks(settings: DaemonSettings) -> None:
 
 def _turn_forwarding_off(settings: DaemonSettings) -> None:
     """Undo what the daemon turned on, before its filter for the uplinks is deleted. Forwarding stays on if others may rely on it."""
-    claimed = read_claimed_versions(settings) & links.list_forwarded_versions()
+    claimed = read_claimed_versions(settings) & list_closed_versions(settings) & links.list_forwarded_versions()
     for version in sorted(claimed - list_declared_versions()):
         name = links.IP_FORWARDING_SYSCTLS[version]
         if _has_other_forwarding_user(settings):

@@ -1,4 +1,4 @@
-"""Tests ACME Renewal Information (RFC 9773) and profiles against a minimal fake, because not every test server supports them."""
+"""Tests ACME Renewal Information (RFC 9773), profiles, rate limits and slow issuance against a fake, because Pebble lacks them."""
 
 import json
 import threading
@@ -14,10 +14,15 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from common.identity.x509_utils import certificate_builder, load_certificate, sign_certificate, subject_key_id
 from manager.controllers.certificates import acme_client
-from manager.controllers.certificates.account import AcmeAccount, AcmeError
+from manager.controllers.certificates.account import AcmeAccount, AcmeError, AcmeProcessingError
 
 DAY = timedelta(days=1)
 PROFILE = "shortlived"
+LIMITED_HOST = "limited.example.com"
+RESOURCES = {
+    "/authorization": {"status": "valid", "identifier": {"type": "dns", "value": "shop.example.com"}, "challenges": []},
+    "/certificate": "chain",
+}
 
 
 class FakeAcmeServer(ThreadingHTTPServer):
@@ -29,6 +34,8 @@ class FakeAcmeServer(ThreadingHTTPServer):
         self.renewal = (datetime.now(UTC), datetime.now(UTC))
         self.received: list[Any] = []
         self.replaces_problem: tuple[int, str] | None = None  # the status and type with which `replaces` is rejected
+        self.order: dict[str, Any] = {"status": "ready"}
+        self.finalizations = 0
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -48,24 +55,39 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        order = json.loads(urlsafe_b64decode(body["payload"] + "=="))
+        if self.path == "/order":
+            self._place_order(json.loads(urlsafe_b64decode(body["payload"] + "==")))
+            return
+
+        if self.path == "/finalize":
+            self.server.finalizations += 1
+            self.server.order["status"] = "processing"
+        self._send_json(200, RESOURCES.get(self.path, self.server.order))
+
+    def _place_order(self, order: dict[str, Any]) -> None:
         self.server.received.append(order)
-        if "replaces" in order and self.server.replaces_problem:
+        if order["identifiers"][0]["value"] == LIMITED_HOST:
+            self._send_json(429, {"type": "urn:ietf:params:acme:error:rateLimited"}, {"Retry-After": "172800"})
+        elif "replaces" in order and self.server.replaces_problem:
             status, problem = self.server.replaces_problem
             self._send_json(status, {"type": f"urn:ietf:params:acme:error:{problem}"})
         elif order.get("profile") in (None, PROFILE):
-            pending_order = {"status": "pending", "authorizations": [], "finalize": f"{self.server.url}/finalize"}
+            pending_order = {
+                "status": "pending",
+                "authorizations": [f"{self.server.url}/authorization"],
+                "finalize": f"{self.server.url}/finalize",
+            }
             self._send_json(201, {**pending_order, "identifiers": order["identifiers"]})
         else:
             self._send_json(
                 400, {"type": "urn:ietf:params:acme:error:invalidProfile", "detail": "there is no such profile"}
             )
 
-    def _send_json(self, status: int, body: Any) -> None:
+    def _send_json(self, status: int, body: Any, extra_headers: dict[str, str] | None = None) -> None:
         data = json.dumps(body).encode()
         self.send_response(status)
         headers = {"Replay-Nonce": "bm9uY2U", "Location": f"{self.server.url}/1", "Content-Length": str(len(data))}
-        for name, value in headers.items():
+        for name, value in (headers | (extra_headers or {})).items():
             self.send_header(name, value)
         self.end_headers()
         if self.command != "HEAD":
@@ -127,3 +149,29 @@ def test_order_includes_profile(server: FakeAcmeServer, account: AcmeAccount) ->
     assert [order.get("profile") for order in server.received] == [None, PROFILE]
     with pytest.raises(AcmeError, match="the CA rejected the request: there is no such profile"):
         acme_client.create_acme_order(account, ["shop.example.com"], acme_client.generate_pem_private_key(), "eternal")
+
+
+def test_rate_limit_names_the_time_from_its_header(account: AcmeAccount) -> None:
+    earliest = datetime.now(UTC) + 2 * DAY
+    with pytest.raises(AcmeError) as failure:
+        acme_client.create_acme_order(account, [LIMITED_HOST], acme_client.generate_pem_private_key(), "")
+    assert earliest <= failure.value.retry_after < earliest + DAY
+
+
+def test_slow_order_is_resumed_until_it_expires(
+    server: FakeAcmeServer, account: AcmeAccount, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    order = acme_client.create_acme_order(account, ["shop.example.com"], acme_client.generate_pem_private_key(), "")
+    with monkeypatch.context() as impatient:
+        impatient.setattr(acme_client, "ISSUANCE_TIMEOUT", timedelta())
+        server.order["expires"] = "2999-01-01T00:00:00Z"
+        with pytest.raises(AcmeProcessingError):
+            acme_client.complete_acme_order(account, order, {}, {})
+
+        server.order["expires"] = "2000-01-01T00:00:00Z"
+        with pytest.raises(AcmeError, match="the order expired"):
+            acme_client.complete_acme_order(account, order, {}, {})
+
+    server.order |= {"status": "valid", "certificate": f"{server.url}/certificate"}
+    assert acme_client.complete_acme_order(account, order, {}, {}) == '"chain"'
+    assert server.finalizations == 1

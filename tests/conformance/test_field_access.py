@@ -38,8 +38,9 @@ for_each_field = pytest.mark.parametrize("case", FIELD_CASES, ids=lambda case: c
 
 
 def needs_admin(case: FieldCase) -> bool:
-    """Return whether the field is admin-only, or belongs to a kind of mount that is."""
-    return any(f.policy.setter is Setter.ADMIN or f.name in ("bind_options", "driver_config") for f in case.path)
+    """Return whether the field is admin-only, belongs to a kind of mount that is, or needs a grant."""
+    restricted = ("bind_options", "driver_config", "hostnames_from")
+    return any(f.policy.setter is Setter.ADMIN or f.name in restricted for f in case.path)
 
 
 @for_each_field

@@ -101,7 +101,7 @@ async def test_terminal_can_be_resized(harness: RuntimeHarness) -> None:
 
 async def test_signals(harness: RuntimeHarness) -> None:
     await harness.run("c", "sh", "-c", "trap 'exit 7' USR1; echo ready; while :; do sleep 0.05; done")
-    async for _ in harness.runtime.log("c", harness.log("c")).read(follow=True):
+    async for _ in harness.read_log("c", follow=True):
         break
     await harness.runtime.kill("c", signal.SIGUSR1)
     assert (await harness.runtime.wait("c")).code == 7
@@ -140,7 +140,7 @@ async def test_limits_can_be_updated_while_running(harness: RuntimeHarness) -> N
 
 async def test_pids_lists_all_processes(harness: RuntimeHarness) -> None:
     pid = await harness.run("c", "sh", "-c", "sleep 1000 & echo ready; wait")
-    async for _ in harness.runtime.log("c", harness.log("c")).read(follow=True):
+    async for _ in harness.read_log("c", follow=True):
         break
     pids = await harness.runtime.pids("c")
     assert pid in pids

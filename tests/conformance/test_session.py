@@ -228,6 +228,20 @@ async def test_logs_are_sent_in_chunks_and_closed(
         assert [chunk.error for chunk in peer.chunks if chunk.error] == []
 
 
+async def test_long_backlog_is_split_and_its_end_is_reported(world: SessionHarness) -> None:
+    lines = [LogLine(1_800_000_000_999_999_999 + number * 1000, 1, b"x" * 100_000) for number in range(7)]
+    async with world.manager(), world.worker():
+        peer = await world.next_session()
+        await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
+        await peer.wait_for_state("t1", TaskState.RUNNING)
+        world.host.logs["container-of-t1"] = lines
+        await peer.send(LogRequest(id="r", task_id="t1", follow=True))
+        while not (peer.chunks and peer.chunks[-1].end):
+            await peer.receive()
+        assert [len(chunk.lines) for chunk in peer.chunks] == [3, 3, 1, 0, 0]
+        assert [at.microsecond for at, _, _ in peer.chunks[0].lines] == [999_999, 0, 1]
+
+
 async def test_unreadable_log_returns_error_chunk(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.next_session()

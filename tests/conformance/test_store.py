@@ -89,6 +89,13 @@ async def test_audit_records_survive_snapshots_and_restarts(open_log: Callable[[
         assert store.audit_entries() == entries
 
 
+async def test_audit_record_needs_no_change(store: StateStore) -> None:
+    events = store.watch()
+    revision = await store.commit([], record=b"exec")
+    assert [(entry.revision, entry.record) for entry in store.audit_entries()] == [(revision, b"exec")]
+    assert (await anext(events)).revision == revision
+
+
 async def test_leader_only_commit_succeeds_on_leader(store: StateStore) -> None:
     await store.wait_for_leadership(True)
     revision = await store.commit([PutObject(make_secret("a"))], leading=True)

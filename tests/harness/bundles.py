@@ -7,8 +7,8 @@ import os
 import shutil
 import tarfile
 import tempfile
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import aclosing, asynccontextmanager
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,7 @@ import pytest
 
 from common.settings import DaemonSettings
 from tests.harness.images import busybox_layer
-from worker.runtime.base import ContainerLaunchSpec, ExecSpec, StdioStreams
+from worker.runtime.base import ContainerLaunchSpec, ExecSpec, LogLine, StdioStreams
 from worker.runtime.conmon import ConmonRuntime
 
 RUNTIMES = [pytest.param(name, marks=pytest.mark.needs(name)) for name in ("crun", "runc")]
@@ -96,7 +96,13 @@ class RuntimeHarness:
         return ExecSpec(id=id, process=process, tty=tty, stdin=stdin)
 
     async def lines(self, id: str, **options: Any) -> list[bytes]:
-        return [line.data async for line in self.runtime.log(id, self.log(id)).read(**options)]
+        return [line.data async for line in self.read_log(id, **options)]
+
+    async def read_log(self, id: str, **options: Any) -> AsyncGenerator[LogLine, None]:
+        async with aclosing(self.runtime.log(id, self.log(id)).read_batches(**options)) as batches:
+            async for batch in batches:
+                for line in batch:
+                    yield line
 
     async def remove_all(self) -> None:
         for id in self._container_ids:

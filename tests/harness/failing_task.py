@@ -6,7 +6,7 @@ from contextlib import closing, suppress
 
 from h2.config import H2Configuration
 from h2.connection import H2Connection
-from h2.events import RequestReceived
+from h2.events import RequestReceived, StreamEnded
 
 from common.model import WebRoute
 from common.protocol.wire import WebSettings
@@ -34,18 +34,22 @@ class FailingTask:
                 is_reused = True
 
     async def serve_http2(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Respond to requests for "/", and close the connection at any other."""
+        """Respond to requests for "/", and close the connection at the end of any other.
+
+        If it closed earlier, the proxy would reset the unfinished stream after its response, which curl then discards.
+        """
         self.connections += 1
         connection = H2Connection(H2Configuration(client_side=False, header_encoding="ascii"))
         connection.initiate_connection()
         with closing(writer), suppress(ConnectionError):
             while data := await reader.read(65536):
-                requests = (event for event in connection.receive_data(data) if isinstance(event, RequestReceived))
-                for request in requests:
-                    self.paths.append(dict(request.headers)[":path"])
-                    if self.paths[-1] != "/":
-                        return
-                    connection.send_headers(request.stream_id, [(":status", "200")], end_stream=True)
+                for event in connection.receive_data(data):
+                    if isinstance(event, RequestReceived):
+                        self.paths.append(dict(event.headers)[":path"])
+                    elif isinstance(event, StreamEnded):
+                        if self.paths[-1] != "/":
+                            return
+                        connection.send_headers(event.stream_id, [(":status", "200")], end_stream=True)
                 writer.write(connection.data_to_send())
 
     async def _respond(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, is_reused: bool) -> bool:

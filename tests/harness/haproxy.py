@@ -11,7 +11,10 @@ from worker.proxy.layout import (
     CHROOT_DIR,
     HELD_BACKENDS_FILE,
     INTERNAL_SOCKETS,
+    LISTED_CRT_LIST_FILE,
+    LISTED_HOSTS_MAP,
     PREFERRED_SERVERS_MAP,
+    SHARES_MAP,
     certificate_path,
 )
 from worker.proxy.local_ca import make_placeholder_certificate
@@ -28,6 +31,9 @@ def haproxy_config_errors(plan: ProxyConfigPlan, servers: ServerSlots, directory
         **pems,
         HELD_BACKENDS_FILE: b"",
         PREFERRED_SERVERS_MAP: b"",
+        SHARES_MAP: b"",
+        LISTED_HOSTS_MAP: b"",
+        LISTED_CRT_LIST_FILE: b"",
         f"{CHROOT_DIR}/none": b"",
     }.items():
         (directory / name).parent.mkdir(exist_ok=True)

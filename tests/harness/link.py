@@ -11,7 +11,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from threading import Lock, Thread
 
-from cli.api.connection import connect_unix_socket
+from cli.api.connect import connect_unix_socket
 
 Connector = Callable[[], AbstractContextManager[socket.socket]]
 _PACKET_SIZE = 1 << 14

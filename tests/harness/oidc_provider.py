@@ -5,7 +5,7 @@ import hashlib
 import json
 import secrets
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -15,6 +15,10 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from yarl import URL
 
 CLIENT_ID, CLIENT_SECRET = "shoal", "a secret: ä%"
+DEX_REJECTION = {
+    "error": "invalid_request",
+    "error_description": "Refresh token is invalid or has already been claimed by another client.",
+}
 
 
 class FakeOidcProvider:
@@ -22,6 +26,9 @@ class FakeOidcProvider:
 
     `claims` holds the user's claims, or None if the user was deleted. `claim_overrides` replaces claims in the ID token. Unless
     `claims_in_id_token` is true, clients must query the userinfo endpoint for the user's claims.
+
+    It replaces a refresh token at each use. If `keeps_one_token` is true, it behaves like Dex: a sign-in deletes the previous
+    token, and an unknown token gets Dex's response. `on_response` is awaited before a refresh is answered.
     """
 
     def __init__(self, issuer: str) -> None:
@@ -29,10 +36,14 @@ class FakeOidcProvider:
         self.claims: dict[str, Any] | None = {"sub": "7", "preferred_username": "Ann", "groups": ["ops"]}
         self.claim_overrides: dict[str, Any] = {}
         self.claims_in_id_token = True
+        self.keeps_one_token = False
+        self.refresh_tokens: list[str] = []  # the valid ones, oldest first
         self.refresh_count = 0
+        self.rejected_count = 0
+        self.is_userinfo_down = False
+        self.on_response: Callable[[], Awaitable[object]] | None = None
         self.key = self.new_key("first")
         self._codes: dict[str, dict[str, str]] = {}
-        self._refresh_token = ""
 
     def new_key(self, id: str) -> tuple[str, Any]:
         self.key = id, rsa.generate_private_key(public_exponent=65537, key_size=2048)
@@ -88,25 +99,35 @@ class FakeOidcProvider:
         if request.headers.get("Authorization") != f"Basic {credentials}":
             return web.json_response({"error": "invalid_client"}, status=401)
         if form["grant_type"] == "refresh_token":
-            if self.claims is None or form["refresh_token"] != self._refresh_token:
-                return web.json_response({"error": "invalid_grant"}, status=400)
-            self.refresh_count += 1
-            return self._token_response("")
+            response = self._refresh(str(form["refresh_token"]))
+            if self.on_response:
+                await self.on_response()
+            return response
         params = self._codes.pop(str(form["code"]), None)
         digest = hashlib.sha256(str(form["code_verifier"]).encode()).digest()
         challenge = base64.urlsafe_b64encode(digest).decode().rstrip("=")
         if params is None or (params["code_challenge"], params["redirect_uri"]) != (challenge, form["redirect_uri"]):
             return web.json_response({"error": "invalid_grant", "error_description": "bad code"}, status=400)
+        if self.keeps_one_token:
+            self.refresh_tokens.clear()
         return self._token_response(params["nonce"])
 
+    def _refresh(self, token: str) -> web.Response:
+        if self.claims is None or token not in self.refresh_tokens:
+            self.rejected_count += 1
+            return web.json_response(DEX_REJECTION if self.keeps_one_token else {"error": "invalid_grant"}, status=400)
+        self.refresh_tokens.remove(token)
+        self.refresh_count += 1
+        return self._token_response("")
+
     def _token_response(self, nonce: str) -> web.Response:
-        self._refresh_token = secrets.token_urlsafe()
-        tokens = {"access_token": "access", "token_type": "Bearer", "refresh_token": self._refresh_token}
+        self.refresh_tokens.append(secrets.token_urlsafe())
+        tokens = {"access_token": "access", "token_type": "Bearer", "refresh_token": self.refresh_tokens[-1]}
         return web.json_response({**tokens, "id_token": self.id_token(nonce)})
 
     async def _userinfo(self, request: web.Request) -> web.Response:
         assert request.headers["Authorization"] == "Bearer access"
-        return web.json_response(self.claims)
+        return web.json_response(self.claims, status=503 if self.is_userinfo_down else 200)
 
 
 @asynccontextmanager

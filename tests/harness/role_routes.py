@@ -18,8 +18,9 @@ _READ_STACKS = [
     "GET /containers/(json|*/(json|logs|stats|top))",
     "POST /containers/*/wait",
     "GET /shoal/v1/(containers|web/authority)",
-    f"GET {_CLUSTER}/(dashboard|logs|pins|previews|preview-groups(/*)?|references|stacks|status|volumes|watch)",
-    f"GET {_CLUSTER}/(usage(/history)?|web(/history|/ready|/requests)?)",
+    f"GET {_CLUSTER}/(dashboard|logs|pins|previews|preview-groups(/*)?|references|stacks|status|undeployed-variables|volumes|watch)",
+    f"GET {_CLUSTER}/(usage(/history)?|web(/check|/history|/ready|/requests)?)",
+    f"GET {_CLUSTER}/services/*/hostnames",
     f"GET {_STACK}(/builds|/logs|/strict|/variables)?",
 ]
 _READ_NODES = [
@@ -34,7 +35,9 @@ _CHANGE_STACKS = [
     "POST /(services|networks|secrets|configs)/create",
     "POST /(services|secrets|configs)/*/update",
     "DELETE /(services|networks|secrets|configs)/*",
-    f"POST {_CLUSTER}/services/(plan-start|start|stop|*/(approve|maintenance|plan|run|start|stop|synced))",
+    f"POST {_CLUSTER}/services/(plan-start|start|stop|*/(approve|hostnames/refresh|maintenance|plan|run|start|stop|synced))",
+    f"(GET|POST) {_CLUSTER}/services/*/upgrade",
+    f"POST {_CLUSTER}/services/*/rebuild",
     f"(POST|DELETE) {_CLUSTER}/(stacks|previews)/*",
     f"DELETE {_STACK}/services",
     f"GET {_STACK}/(builds/*|images|paths|platforms|variables/values)",

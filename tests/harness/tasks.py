@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
-from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +23,7 @@ from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
 from common.protocol.wire import MembershipUpdate as MembershipMessage
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.runtime.base import LogLine, LogReader
+from worker.runtime.base import LogBatches, LogLine, LogReader
 
 
 def task(
@@ -69,17 +68,12 @@ class FakeLog:
     def __init__(self, lines: list[LogLine]) -> None:
         self._lines = lines
 
-    async def read(
-        self,
-        *,
-        follow: bool = False,
-        tail: int = -1,
-        since: datetime | None = None,
-        until: datetime | None = None,
-        pattern: str = "",
-    ) -> AsyncIterator[LogLine]:
-        for line in self._lines if tail < 0 else self._lines[len(self._lines) - tail :]:
-            yield line
+    async def read_batches(self, *, follow: bool = False, tail: int = -1, **_: object) -> LogBatches:
+        lines = self._lines if tail < 0 else self._lines[len(self._lines) - tail :]
+        if lines:
+            yield lines
+        if follow:
+            yield []
 
 
 class FakeHost:

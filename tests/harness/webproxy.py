@@ -14,7 +14,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 
 from common.model import WebRoute
 from common.model.web import ProxyListenConfig
-from common.protocol.wire import Assignments, Backend, ServiceEndpoint
+from common.protocol.wire import Assignments, Backend, ServedHostname, ServiceEndpoint
 from tests.harness.netns import Host, host
 from tests.harness.wait import eventually
 from worker.network.services.balance import IngressMesh
@@ -74,6 +74,7 @@ class ProxyTestbed:
         self._log = log
         self._group = group
         self._previous_proxies: list[WebProxy] = []
+        self.hostnames: dict[str, ServedHostname] = {}  # take effect in `set_services`
         self._start()
 
     def _start(self) -> None:
@@ -108,7 +109,12 @@ class ProxyTestbed:
     ) -> None:
         inputs = needs or ProxyInputs()
         endpoints = {endpoint.id: endpoint for endpoint in services}
-        assignments = Assignments(endpoints=endpoints, web={"": inputs.settings}, certificates=inputs.certificates)
+        assignments = Assignments(
+            endpoints=endpoints,
+            web={"": inputs.settings},
+            certificates=inputs.certificates,
+            hostnames={**self.hostnames},
+        )
         self.proxy.set_desired(assignments, confirmed=confirmed)
         await self.proxy.wait_applied()
 

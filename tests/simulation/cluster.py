@@ -29,12 +29,14 @@ from common.model.node import CUT_OFF_MESSAGE, NodeResources
 from common.model.shared import Platform
 from common.settings import DaemonSettings
 from manager.loops.all import create_control_loops
+from manager.loops.listed_hostnames import ListedHostnameLoop
 from manager.loops.tasks.reaper import service_removal_changes
 from manager.loops.updates.rollback import KeepValues
 from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
 from manager.state.services.health import ServiceHealth, assess_health
 from manager.state.services.stable_version import with_stable_version
 from manager.state.tasks.specs import apply_service_spec
+from manager.state.vault import Vault
 from manager.store.base import Change, CommitEvent, PutObject
 from manager.store.codec import decode_transaction, encode_transaction
 from manager.store.store import StoreStateMachine
@@ -76,18 +78,16 @@ class Simulation:
         self.queue.start(self.view)
 
     def _create_queue(self) -> ReconcileQueue:
-        retention = parse_image_retention(DaemonSettings().image_retention)
-        return ReconcileQueue(
-            create_control_loops(
-                self.new_id,
-                heartbeat_age=self.heartbeat_age,
-                contact_age=self.contact_age,
-                leader_age=self.leader_age,
-                has_reconnected=lambda node_id: True,
-                image_retention=retention,
-                keep_values=self.keep_values,
-            )
+        loops = create_control_loops(
+            self.new_id,
+            heartbeat_age=self.heartbeat_age,
+            contact_age=self.contact_age,
+            leader_age=self.leader_age,
+            has_reconnected=lambda node_id: True,
+            image_retention=parse_image_retention(DaemonSettings().image_retention),
+            keep_values=self.keep_values,
         )
+        return ReconcileQueue([*loops, ListedHostnameLoop(Vault(bytes(32)))])
 
     def heartbeat_age(self, node_id: str) -> float:
         """Return the seconds since the node's last heartbeat."""

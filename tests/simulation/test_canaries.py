@@ -5,10 +5,12 @@ from datetime import timedelta
 import msgspec
 import pytest
 
+from common.compose.runtime_policy import COMPOSE_MODE_LABEL
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Canary, Dependency, Global, Placement, Replicated, TaskRestartPolicy
 from manager.loops.updates.rollback import roll_back_service
 from manager.state.services.health import assess_health
+from manager.state.services.stable_version import rollback_spec
 from manager.state.tasks.canary import promote_canary
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
@@ -399,3 +401,14 @@ def test_canary_does_not_spread_to_the_tasks_that_a_rollback_has_not_replaced_ye
     cluster.update("web", spec("web:3"))
     cluster.advance(30)
     assert (running_images(cluster).count("web:3"), update_state(cluster)) == (1, "paused")
+
+
+def test_canary_that_the_previous_release_scaled_keeps_its_count(cluster: Simulation) -> None:
+    labels = {COMPOSE_MODE_LABEL: ""}
+    deploy_versions(cluster, replace(spec("v1"), labels=labels), replace(spec("v2"), labels=labels))
+    service = cluster.service("web")
+    larger = replace(service, spec=replace(service.spec, mode=ServiceMode(replicated=Replicated(replicas=10))))
+    assert rollback_spec(larger).mode.replicated.replicas == 3, "this release records scaling, so the deploy set 10"
+
+    stored = replace(larger, canary_state=replace(service.canary_state, records_scaling=False))
+    assert rollback_spec(stored).mode.replicated.replicas == 10

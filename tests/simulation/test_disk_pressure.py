@@ -5,12 +5,15 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import ContainerSpec, Node, ServiceMode, ServiceSpec, TaskSpec, TaskState
-from common.model.service import Global, Placement, Replicated, ReplicatedJob
+from common.model.disk_consumer import CONTAINER, DiskConsumer
+from common.model.service import Global, Placement, Replicated, ReplicatedJob, UpdateConfig
 from common.model.shared import Mount
+from common.reasons import Reason
 from manager.findings.finding import Kind
 from manager.store.base import PutObject
 from tests.harness.findings import list_alerts
 from tests.simulation.cluster import Simulation
+from tests.simulation.worker import Behavior, Fault
 
 
 @pytest.fixture
@@ -111,3 +114,55 @@ def test_stateful_task_stays_with_its_volume(cluster: Simulation, labels: dict[s
     assert running_nodes(cluster) == []
     cluster.update("web", database(1))
     assert running_nodes(cluster) == ["node0"]
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+@pytest.mark.parametrize(
+    ("is_full", "has_other_node", "stops_first"), [(True, False, True), (False, False, False), (True, True, False)]
+)
+def test_task_that_fills_the_disk_stops_first_if_its_replacement_needs_that_disk(
+    cluster: Simulation, order: str, is_full: bool, has_other_node: bool, stops_first: bool
+) -> None:
+    config = UpdateConfig(order=order, parallelism=1)
+    cluster.create("web", replace(spec(3), update_config=config))
+    cluster.advance(60)
+    largest = next(task for task in cluster.running("web") if task.slot == 2)
+    if has_other_node:
+        cluster.add_node("node1")
+    consumer = DiskConsumer(kind=CONTAINER, name="web.2", task_id=largest.id, size=10**9)
+    describe_node(cluster, disk_pressure=True, disk_full=is_full, largest_disk_consumer=consumer)
+
+    cluster.update("web", replace(spec(3, "web:2"), update_config=config))
+    [new] = (task for task in cluster.tasks("web") if task.spec_version == cluster.service("web").spec_version)
+    assert new.slot == (largest.slot if stops_first else 1)
+    assert (new.desired_state is TaskState.READY) == (stops_first or order == "stop-first")
+    assert len(cluster.running("web")) == 3
+    assert len(running_nodes(cluster)) == 3
+    assert {task.spec_version for task in cluster.running("web")} == {cluster.service("web").spec_version}
+
+
+@pytest.mark.parametrize("labels", [{}, {COMPOSE_MODE_LABEL: "true"}])
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+@pytest.mark.parametrize("reason", [Reason.PREDECESSOR_FILLS_DISK, Reason.PULL_DENIED])
+def test_task_that_fills_the_disk_stops_early_only_if_its_replacement_lacks_space(
+    cluster: Simulation, monkeypatch: pytest.MonkeyPatch, reason: Reason, order: str, labels: dict[str, str]
+) -> None:
+    config = UpdateConfig(order=order, parallelism=1)
+    cluster.create("web", replace(spec(), update_config=config, labels=labels))
+    cluster.advance(60)
+    [old] = cluster.running("web")
+    consumer = DiskConsumer(kind=CONTAINER, name="web.1", task_id=old.id, size=10**9)
+    describe_node(cluster, disk_pressure=True, disk_full=True, largest_disk_consumer=consumer)
+
+    def is_old_running() -> bool:
+        return old.id in [task.id for task in cluster.running("web")]
+
+    rejected = Behavior(fault=Fault(TaskState.PREPARING, result=TaskState.REJECTED, reason=reason))
+    monkeypatch.setattr(cluster, "behavior", lambda task: rejected if is_old_running() else Behavior())
+    cluster.update("web", replace(spec(1, "web:2"), update_config=config, labels=labels))
+    cluster.advance(120)
+
+    lacks_space = reason is Reason.PREDECESSOR_FILLS_DISK
+    assert len(cluster.running("web")) == 1
+    assert is_old_running() != lacks_space
+    assert (cluster.service("web").update_status.state == "completed") == lacks_space

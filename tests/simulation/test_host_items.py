@@ -10,6 +10,7 @@ from common.model.service import (
     Dependency,
     EndpointSpec,
     Global,
+    NodePin,
     Placement,
     PortConfig,
     Replicated,
@@ -29,6 +30,7 @@ from manager.state.services.repin import plan_repin
 from manager.state.tasks.slots import should_task_run
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
+from tests.simulation.project_specs import with_container
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
 DEVICE, MEDIA, DATA, IMAGE = "/dev/ttyUSB0", "/srv/media", "/srv/data", "image:local:1"
@@ -255,6 +257,67 @@ def test_no_warning_names_a_node_that_is_excluded_or_got_its_content_later() -> 
     assert deploy(sim, spec(DATA, constraints=["node.id!=c"])) == ["a"]
     report(sim, "b", DATA)
     assert list_warnings(sim) == []
+
+
+def project_service(*, optional: bool, read_only: bool = False) -> ServiceSpec:
+    """Return a service that was deployed from a shell on node b, and mounts its project's directory DATA and MEDIA."""
+    service = spec(pinned=NodePin(node_id="b", optional=optional))
+    mounts = [Mount(type="bind", source=path, target=path, read_only=read_only) for path in (DATA, MEDIA)]
+    return with_container(service, mounts=mounts)
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+@pytest.mark.parametrize("project_state", [PATH_MISSING, PATH_EMPTY])
+def test_service_without_project_files_starts_and_stays_with_its_host_path(read_only: bool, project_state: str) -> None:
+    sim = cluster(c=[MEDIA])
+    report(sim, "b", DATA, state=project_state)
+    service = project_service(optional=True, read_only=read_only)
+    assert deploy(sim, service) == ["c"]
+    assert list_warnings(sim) == []
+
+    sim.update("web", with_container(service, env=["VERSION=2"]))
+    sim.advance(120)
+    assert nodes_of(sim) == ["c"]
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+def test_service_starts_on_its_projects_node_if_no_node_has_its_host_path(read_only: bool) -> None:
+    assert deploy(cluster(), project_service(optional=True, read_only=read_only)) == ["b"]
+
+
+@pytest.mark.parametrize(("media", "expected"), [([], "b"), ([MEDIA], "c")])
+def test_first_member_of_a_group_follows_the_optional_pin_of_a_later_one(media: list[str], expected: str) -> None:
+    sim = cluster(c=media)
+    deploy_in_order(
+        sim, spec(name="db", volume="data"), spec(MEDIA, volume="data", pinned=NodePin(node_id="b", optional=True))
+    )
+    sim.advance(60)
+    assert nodes_of(sim, "db") == nodes_of(sim) == [expected]
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+@pytest.mark.parametrize("reports_late", [False, True])
+def test_warning_names_the_host_path_of_a_service_with_project_files(read_only: bool, reports_late: bool) -> None:
+    sim = cluster(b=None if reports_late else [DATA], c=[MEDIA])
+    assert deploy(sim, project_service(optional=False, read_only=read_only)) == ["b"]
+    report(sim, "b", DATA)
+    (warning,) = list_warnings(sim)
+    assert f"empty host path {MEDIA} on node b, but that path has content on node c" in warning
+
+    report(sim, "b", DATA, MEDIA)  # only the task itself fills a writable path
+    assert list_warnings(sim) == ([] if read_only else [warning])
+
+
+@pytest.mark.parametrize("old", [spec(volume="data"), spec(DATA)], ids=["volume", "host path"])
+def test_warning_names_a_read_only_path_that_an_update_adds(old: ServiceSpec) -> None:
+    sim = cluster()
+    assert deploy(sim, old) == ["a"]
+    report(sim, "c", MEDIA)
+    mounts = [*old.task_template.container_spec.mounts, *spec(MEDIA).task_template.container_spec.mounts[-1:]]
+    sim.update("web", with_container(old, mounts=mounts))
+    sim.advance(120)
+    (warning,) = list_warnings(sim)
+    assert warning.endswith("has content on node c. If the service needs it, copy the content to node a")
 
 
 def test_task_without_items_or_without_a_choice_does_not_wait() -> None:

@@ -92,9 +92,8 @@ class UnavailableRemote:
         self.calls += 1
         raise Unavailable("timed out")
 
-    txn = poll_repository = deploy_commit = log_in = save_cluster_backup = kill_container = restore_volume = (
-        advance_import
-    ) = __call__
+    txn = poll_repository = deploy_commit = log_in = save_cluster_backup = __call__
+    kill_container = restore_volume = advance_import = look_up_tag = __call__
 
 
 def leader_components(

@@ -11,6 +11,7 @@ from common.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from common.model import Deployment, Node, Service, ServiceSpec, Stack, Task, TaskState
 from common.model.service import Autoscale
 from common.model.slot_pin import PATH_MISSING, PATH_NON_EMPTY
+from common.model.task import ClosedPorts
 from common.one_off import ONE_OFF_LABEL
 from common.reasons import Reason
 from manager.dispatcher.standby_selections import StandbySelections
@@ -22,6 +23,7 @@ from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import default_rollback_revision, get_stack_revision
 from manager.stacks.services.rerun import start_service
 from manager.state.services.repin import plan_repin
+from manager.state.status.problems import find_port_problem
 from manager.state.tasks.scale import with_replica_count
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import task_spec
@@ -418,6 +420,30 @@ def test_new_sharer_starts_while_its_owner_waits_for_the_sharers_port() -> None:
     cluster.up(vpn=service(), app=sharer())
     cluster.up(vpn=service("routed"), app=sharer("listening"))
     assert cluster.images("vpn", "app") == ["routed", "listening"]
+
+
+def test_sharer_starts_while_the_health_check_of_its_updated_owner_needs_it() -> None:
+    class ProxyServers(Servers):
+        def behavior(self, task: Task) -> Behavior:
+            is_blocked = self.image_of(task) == "checked" and self.images("app") != ["proxy"]
+            return Behavior(start_time=1000 if is_blocked else 0)
+
+    cluster = ProxyServers()
+    cluster.up(vpn=service(), app=sharer())
+    cluster.up(vpn=service("checked"), app=sharer("proxy"))
+    assert cluster.images("vpn", "app") == ["checked", "proxy"]
+
+
+@pytest.mark.parametrize(("key", "is_reported"), [("network_mode", False), ("pid", True)])
+def test_closed_port_is_reported_once_a_sharer_has_had_time_to_open_it(key: str, is_reported: bool) -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(ports=["80:80"]), app=sharer(key=key), settle_time=5)
+    (owner,) = cluster.running(cluster.named("vpn").id)
+    cluster.commit(PutObject(replace(owner, status=replace(owner.status, closed_ports=ClosedPorts(ports=[80])))))
+    assert bool(find_port_problem(cluster.view, cluster.named("vpn"))) is is_reported
+
+    cluster.advance(30)
+    assert "does not listen on port 80" in find_port_problem(cluster.view, cluster.named("vpn")).text
 
 
 def test_sharer_says_that_its_owner_is_stopped_and_resumes_with_it() -> None:

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from common.model import Node, ServiceSpec, VolumePlacement
 from common.model.slot_pin import AnonymousVolume
 from manager.api.cluster.drain_plan import DrainPlan
+from manager.api.cluster.drain_stops import describe_drain_stops
 from manager.state.images.standby import describe_move_image_wait
 from manager.state.overlay_view import UncommittedChangesView
 from manager.state.removal.node_data import describe_data_lost_with_node
@@ -83,6 +84,17 @@ def test_node_local_port_follows_the_volume(has_data: bool) -> None:
     volume.drain()
     volume.run_rounds()
     assert volume.task_nodes() == volume.data.keys() != {volume.source}
+
+
+def test_drain_warns_only_if_the_volume_cannot_move() -> None:
+    volume = SlotVolume(service())
+    node = volume.cluster.view.get(Node, volume.source)
+    assert not [*describe_drain_stops(volume.cluster.view, node)]
+
+    for id in {*NODES} - {volume.source}:
+        volume.cluster.set_node(id, availability="pause")
+    (warning,) = describe_drain_stops(volume.cluster.view, node)
+    assert warning.startswith("service db would stop")
 
 
 def test_task_runs_until_the_target_has_pulled_its_image() -> None:

@@ -275,7 +275,8 @@ def test_plan_predicts_whether_a_failed_job_runs_again(extension: dict[str, str]
 
 def test_git_commit_keeps_stopped_services_and_reruns_exited_ones_only_if_it_changes_the_stack() -> None:
     cluster = two_node_cluster()
-    cluster.commit(*enable_gitops_sync(cluster.view, "shop", GitOpsSource(url="https://git.example/shop"), VAULT))
+    source = GitOpsSource(url="https://git.example/shop", role="admin")
+    cluster.commit(*enable_gitops_sync(cluster.view, "shop", source, VAULT))
 
     def push(web_image: str) -> set[str]:
         images = {"web": web_image, "mail": "mail", "migrate": "migrate"}

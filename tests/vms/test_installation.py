@@ -30,8 +30,9 @@ def systemd_vm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SystemdVm]:
 
 
 def low_kernel_limits(systemd_vm: SystemdVm) -> list[str]:
-    """Return the names of the kernel limits that are below Shoal's minimum."""
-    values = systemd_vm.run("cat", *(str(limit.path) for limit in KERNEL_LIMITS)).split()
+    """Return the names of the kernel limits that are below Shoal's minimum, or whose module is not loaded."""
+    script = "; ".join(f"cat {limit.path} 2>/dev/null || echo 0" for limit in KERNEL_LIMITS)
+    values = systemd_vm.run("sh", "-c", script).split()
     return [limit.name for limit, value in zip(KERNEL_LIMITS, values, strict=True) if int(value) < limit.minimum]
 
 

@@ -12,12 +12,17 @@ from typing import Any, Protocol
 
 import msgspec
 
+from common.errors import NoSpace
 from common.model import NodeDescription, PortConfig, Task
 from common.model.node import TLSInfo
-from common.model.task import LogServerError
+from common.model.task import FailedForks, LogServerError, MemoryKills
 from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments, LogRequest, MembershipUpdate
-from worker.runtime.base import LogLine, LogReader
+from worker.runtime.base import LogBatches, LogReader
+
+
+class PredecessorFillsDisk(NoSpace):
+    """A task cannot be prepared until the running task that it replaces has stopped, and its files are deleted."""
 
 
 class ContainerPhase(StrEnum):
@@ -35,7 +40,9 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int = 0
     health: str = ""
     is_stopping: bool = False  # for a user or a shutdown of the host
-    oom_killed: bool = False
+    oom_killed: bool = False  # the last of `memory_kills` explains its exit
+    memory_kills: MemoryKills | None = None
+    failed_forks: FailedForks | None = None
     ports: tuple[PortConfig, ...] = ()  # bound host-mode ports
     web_port: int = 0  # the exposed TCP port, if there is exactly one
     stateless: bool = False  # no volume or bind mount is writable
@@ -108,7 +115,7 @@ class TaskContainerHost(Protocol):
     def log(self, container_id: str) -> LogReader:
         """Return the container's log. Raises NotFound."""
 
-    def read_archived_logs(self, request: LogRequest) -> AsyncIterator[LogLine]:
+    def read_archived_logs(self, request: LogRequest) -> LogBatches:
         """Yield the lines of the removed tasks that `request.archive` selects."""
 
 

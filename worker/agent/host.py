@@ -21,7 +21,7 @@ from common.settings import DaemonSettings
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.containers import translate
 from worker.agent.containers.docker_socket import with_daemon_socket
-from worker.agent.containers.exit_message import read_exit_message
+from worker.agent.containers.exit_message import has_exited_for_memory, read_exit_message
 from worker.agent.containers.files import TaskSecretConfigFiles
 from worker.agent.containers.hooks import POST_START_EVENT, LifecycleHooks
 from worker.agent.containers.manual_stop import ManualStopHandler, TaskDrainer
@@ -44,6 +44,7 @@ from worker.agent.paths.project_mounts import ProjectMountPreparer
 from worker.agent.preview_removal import PreviewDataRemover
 from worker.agent.readiness.unix_sockets import list_socket_mounts
 from worker.agent.readiness.web_port import default_web_port
+from worker.agent.space.task_space import TaskSpaceProvider
 from worker.agent.status.description import describe_local_node
 from worker.agent.volumes.anonymous_volumes import SlotAnonymousVolumes
 from worker.agent.volumes.salvage import SalvageVolumes
@@ -53,6 +54,7 @@ from worker.agent.volumes.volumes_from import resolve_volumes_from
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager
+from worker.engine.lifecycle.limit_watch import LIMIT_EVENT
 from worker.engine.lifecycle.log_forwarding import LOG_SERVER_EVENT
 from worker.engine.spec.mounts import has_persistent_data
 from worker.engine.synced_mounts import SyncedMounts
@@ -60,7 +62,7 @@ from worker.host.events import EventBus
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 from worker.network.assembly.networks import LocalNetworkManager
-from worker.runtime.base import LogLine, LogReader
+from worker.runtime.base import LogBatches, LogReader
 from worker.runtime.cgroups import Cgroup
 from worker.runtime.layout import OciBundleLayout
 from worker.runtime.process import has_busy_thread
@@ -75,6 +77,7 @@ STATE_CHANGE_EVENTS = (
     "destroy",
     POST_START_EVENT,
     LOG_SERVER_EVENT,
+    LIMIT_EVENT,
 )
 
 
@@ -95,11 +98,12 @@ class EngineTaskHost:
     task_volumes: TaskVolumes
     synced_mounts: SyncedMounts
     previews: PreviewDataRemover
+    retention: SlotVolumeRetention
+    space: TaskSpaceProvider
 
     def __post_init__(self) -> None:
         self._manual_stops = ManualStopHandler(self.hooks)
         self._slot_volumes = SlotAnonymousVolumes(self.containers, self.volumes)
-        self._retention = SlotVolumeRetention(self.containers, self.volumes)
         self._salvage = SalvageVolumes(self.volumes, self.task_volumes.is_service_active)
         self._files = TaskSecretConfigFiles(self.settings.state / "tasks")
         self._project_mounts = ProjectMountPreparer(self.images, self.volumes, self.synced_mounts)
@@ -130,7 +134,7 @@ class EngineTaskHost:
         for id in self._container_ids.values():
             self.hooks.fail_if_interrupted(self.containers.get(id))
             await release_if_abandoned(self.containers, self.containers.get(id))
-        await self._retention.recover()
+        await self.retention.recover()
         await self._salvage.recover(self._container_ids)
         return {task_id: self._inspect(id) for task_id, id in self._container_ids.items()}
 
@@ -138,6 +142,11 @@ class EngineTaskHost:
         self._project_mounts.adopt_generations(assignments.tasks.get(task.id, task))
         if task.id in self._container_ids:
             return self._inspect(self._container_ids[task.id])
+        await self.space.make_space(task.id)
+        with self.space.blame_predecessor(task):
+            return await self._create_container(task, assignments)
+
+    async def _create_container(self, task: Task, assignments: Assignments) -> ObservedContainer:
         await self._prepare_images(task, assignments)
         task = _with_networks(task, assignments)
         for attachment in task.networks_attachments:
@@ -152,6 +161,7 @@ class EngineTaskHost:
         volumes = [mount.source for mount in host_config.mounts or () if mount.type == "volume"]
         await self.previews.admit_task(task, volumes)
         await self.task_volumes.ensure_ready(task, volumes)
+        await self.space.use_reserve(task.id)
         inherited = self._slot_volumes.find_inherited_storage(task, assignments)
         files = self._files.write(task, assignments, node)
         try:
@@ -172,7 +182,7 @@ class EngineTaskHost:
         if find_owner_services(container):
             self._sharing_tasks.add(task.id)
         self._created_versions[task.id] = task.spec_version.index
-        await self._retention.record_creation(container, task, inherited)
+        await self.retention.record_creation(container, task, inherited)
         self.task_volumes.request_report()
         if waits_for_running_task(task, assignments):
             await check_container_can_start(self.images, container.record)
@@ -189,7 +199,9 @@ class EngineTaskHost:
         container = self.containers.get(id)
         await wait_for_claim(container)
         await self.task_volumes.wait_for_predecessor(container)
-        await self._retention.record_use(container, is_starting=True)
+        await self.space.make_space(task_id)
+        await self.space.use_reserve(task_id)
+        await self.retention.record_use(container, is_starting=True)
         await self.lease.admit_task(container)
         version = self._created_versions.pop(task_id, None)
         self._restore_errors[task_id] = await self.synced_mounts.restore_for_new_task(
@@ -233,11 +245,11 @@ class EngineTaskHost:
             async with self._stops.setdefault(container.id, asyncio.Lock()):  # its owner may be stopping it too
                 await self._stop_sharers(container)
                 await self.lease.wait_for_resumption(container)
-                await self._retention.record_use(container)
+                await self.retention.record_use(container)
                 await self.hooks.run_pre_stop(container)
                 await self.containers.stop_permanently(container.id)
                 await self._project_mounts.finish(container)
-                await self._retention.trim(container)
+                await self.retention.trim(container)
             return await self._with_exit_message(self._inspect(self._container_id(task_id)))
         except NotFound:
             return None
@@ -267,9 +279,7 @@ class EngineTaskHost:
         """A route's port does not count, because a sharer may be the one that opens it."""
         if self._is_host_stopping or owner.id in self._stops or owner in self._manual_stops:
             return False
-        if self.hooks.is_post_start_pending(owner) or self.hooks.get_failure(owner):
-            return False
-        return owner.state.health is None or owner.state.health.status == "healthy"
+        return not self.hooks.is_post_start_pending(owner) and not self.hooks.get_failure(owner)
 
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
         container = self._find_running(task_id)
@@ -302,7 +312,7 @@ class EngineTaskHost:
     async def remove(self, task_id: str) -> None:
         if (id := self._container_ids.get(task_id)) is not None:
             with suppress(NotFound):
-                await self._retention.remove_container(self.containers.get(id))
+                await self.retention.remove_container(self.containers.get(id))
             self._container_ids.pop(task_id, None)
             self.hooks.clear_state(id)
             self._stops.pop(id, None)
@@ -394,7 +404,7 @@ class EngineTaskHost:
     def log(self, container_id: str) -> LogReader:
         return self.containers.logs(container_id)
 
-    def read_archived_logs(self, request: LogRequest) -> AsyncIterator[LogLine]:
+    def read_archived_logs(self, request: LogRequest) -> LogBatches:
         return read_archived_logs(
             self.containers.log_archive, self.containers.open_archived_log, request, self.previews.requested_ids
         )
@@ -448,7 +458,9 @@ class EngineTaskHost:
             exit_code=state.exit_code,
             health=health,
             is_stopping=stopping,
-            oom_killed=state.oom_killed,
+            oom_killed=has_exited_for_memory(state),
+            memory_kills=state.memory_kills,
+            failed_forks=state.failed_forks,
             ports=self._host_ports(id),
             web_port=default_web_port(container.config.exposed_ports, container.labels),
             stateless=not any(map(_can_hold_data, container.record.mounts)),

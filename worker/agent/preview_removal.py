@@ -26,6 +26,7 @@ from common.volume_retention import is_deleted_with_preview
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.log_archive import TaskLogArchive
 from worker.storage.replication.replicator import VolumeReplicator
+from worker.volumes.base import VolumeInfo
 from worker.volumes.local import LocalVolumeStore
 
 RETRY_BACKOFF = (0.05, 5.0)  # initial and maximum seconds
@@ -72,6 +73,9 @@ class PreviewDataRemover:
 
         completed = sorted(map(removal_request_id, self._completed_ids))
         return replace(node, preview_volumes=by_preview, removed_volumes=[*node.removed_volumes, *completed])
+
+    def is_of_removed_preview(self, volume: VolumeInfo) -> bool:
+        return read_preview_id(volume.labels) in self.requested_ids
 
     def _iter_preview_volumes(self) -> Iterator[tuple[str, str]]:
         """Yield the name and the preview ID of each volume and replica that has one."""

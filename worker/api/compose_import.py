@@ -15,7 +15,7 @@ from common.compose.names import check_stack_name
 from common.errors import Conflict, InvalidArgument, ShoalError, Unavailable
 from common.model import Deployment
 from common.model.compose_import import ComposeImport, FoundComposeProject
-from common.net.tunnel_api import LOCATE_PATH, NodeLocation
+from common.net.tunnel_api import NodeLocation
 from common.protocol.compose_import_api import (
     ADVANCE_IMPORT_PATH,
     ADVANCE_LOCAL_IMPORT_PATH,
@@ -25,6 +25,7 @@ from common.protocol.compose_import_api import (
     LOCAL_ENV_FILES_PATH,
 )
 from common.settings import DaemonSettings
+from worker.api.tunnel.fan_out import list_nodes
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.remote_post import post_to_node
 from worker.compose_import.configuration import with_differences
@@ -42,7 +43,7 @@ def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteD
     async def advance(request: web.Request) -> web.Response:
         record = await _read_record(request)
         manager.require_local_manager()
-        node = next((node for node in await _list_nodes(manager) if node.node_id == record.node_id), None)
+        node = next((node for node in await list_nodes(manager) if node.node_id == record.node_id), None)
         if node is None:
             raise Unavailable(f"node {record.node_name} is not in the cluster")
         async with aclosing(post_to_node(pool, node, ADVANCE_LOCAL_IMPORT_PATH, record)) as lines:
@@ -54,7 +55,7 @@ def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteD
         target = f"{LOCAL_ENV_FILES_PATH}?{request.rel_url.raw_query_string}"
         found = []
         failures = []
-        for node, result in await pool.get_json_from_nodes(await _list_nodes(manager), target, NODE_TIMEOUT):
+        for node, result in await pool.get_json_from_nodes(await list_nodes(manager), target, NODE_TIMEOUT):
             if isinstance(result, Conflict):
                 raise result
             if isinstance(result, Unavailable):
@@ -109,7 +110,7 @@ async def with_compose_projects(
     target = f"{FIND_PROJECT_PATH}?name={check_stack_name(stack)}"
     projects = []
     responding = []
-    for node, result in await pool.get_json_from_nodes(await _list_nodes(manager), target, NODE_TIMEOUT):
+    for node, result in await pool.get_json_from_nodes(await list_nodes(manager), target, NODE_TIMEOUT):
         if isinstance(result, ShoalError):
             found = [FoundComposeProject(obstacles=[result.message], is_incomplete=True, is_unreachable=True)]
         else:
@@ -137,7 +138,3 @@ async def _read_record(request: web.Request) -> ComposeImport:
     if not (record.id and record.stack and record.node_id):
         raise InvalidArgument("an import requires ID, Stack and NodeID")
     return record
-
-
-async def _list_nodes(manager: LocalManagerClient) -> list[NodeLocation]:
-    return msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.auth import caller, route_policy
 from common.errors import Forbidden, InvalidArgument, NotFound
+from common.protocol.access_audit import STORED_VALUES_HEADER
 from common.reasons import ERROR_CODE_HEADER
 from common.version import VERSION
 from worker.builder.builder import LocalImageBuilder
@@ -82,4 +83,7 @@ async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient
         return response
     deployment = replace(deployment, author=caller.current_caller().name)
     # The dashboard of 0.8.0 requires the revision.
-    return http.json_response({"deployment": deployment, "revision": file.revision})
+    response = http.json_response({"deployment": deployment, "revision": file.revision})
+    if stored.get("Values") or file.revision:
+        response.headers[STORED_VALUES_HEADER] = file.name
+    return response

@@ -5,18 +5,25 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import fcntl
+import os
+import select
+import socket
 import ssl
 import termios
+from collections.abc import AsyncIterator
+from io import FileIO
 
 from aiohttp import web
 
 from worker.api.versions.negotiation import MAX_API_VERSION, api_version_of_request
+from worker.runtime.process import wait_writable
 
 RAW_STREAM_TYPE = "application/vnd.docker.raw-stream"
 MULTIPLEXED_STREAM_TYPE = "application/vnd.docker.multiplexed-stream"
 # Marks a request that only wraps other requests, which are audited separately.
 SKIP_AUDIT_KEY: web.RequestKey[bool] = web.RequestKey("wrapper", bool)
 UPGRADE_PRIOR_KNOWLEDGE = "h2"  # Upgrade value for a connection that already uses HTTP/2
+STREAM_READ_SIZE = 256 << 10  # bytes
 _CLOSE_TIMEOUT = 10  # seconds for the client to close its side
 _HEADER_READ_TIMEOUT = 0.05  # seconds for the client to read the response headers
 _HEADER_POLL_INTERVAL = 0.0003  # seconds between checks of the send queue
@@ -31,6 +38,11 @@ def route_name(request: web.Request) -> str:
 def stream_content_type(request: web.Request, *, multiplexed: bool) -> str:
     """Return the content type of container output. Clients older than API 1.42 know only the raw type."""
     return MULTIPLEXED_STREAM_TYPE if multiplexed and api_version_of_request(request) >= (1, 42) else RAW_STREAM_TYPE
+
+
+def frame_header(stream: int, size: int) -> bytes:
+    """Return the header of a frame in Docker's multiplexed format: stream id, three zero bytes and the length of the data."""
+    return bytes((stream, 0, 0, 0)) + size.to_bytes(4, "big")
 
 
 class HijackedConnection(web.StreamResponse):
@@ -69,12 +81,12 @@ class HijackedConnection(web.StreamResponse):
         with contextlib.suppress(TimeoutError):
             while True:
                 async with asyncio.timeout(_CLOSE_TIMEOUT):
-                    if not await self._reader.read(32 * 1024):
+                    if not await self._reader.read(STREAM_READ_SIZE):
                         return
 
     async def read(self) -> bytes:
         try:
-            return await self._reader.read(32 * 1024)
+            return await self._reader.read(STREAM_READ_SIZE)
         except OSError:
             return b""
 
@@ -83,11 +95,38 @@ class HijackedConnection(web.StreamResponse):
         await self._writer.drain()
 
     async def send_frame(self, stream: int, data: bytes) -> None:
-        """Send one frame of Docker's multiplexed format: stream id, three zero bytes, length and data."""
-        await self.send(bytes((stream, 0, 0, 0)) + len(data).to_bytes(4, "big") + data)
+        await self.send(frame_header(stream, len(data)) + data)
+
+    def duplicate_plain_socket(self) -> socket.socket | None:
+        """Return a non-blocking duplicate of the socket, or None if it is not plain, is closing or has output queued."""
+        transport = self._writer.transport
+        plain = _find_plain_socket(transport)
+        if plain is None or transport.is_closing() or transport.get_write_buffer_size():
+            return None
+        return plain.dup()
+
+    @contextlib.asynccontextmanager
+    async def pause_reading(self) -> AsyncIterator[bytes]:
+        """Leave the input in the socket during the block, and yield the bytes that were already received."""
+        transport = self._writer.transport
+        assert isinstance(transport, asyncio.Transport)
+        buffered = await self._reader.read(len(self._reader._buffer))  # type: ignore[attr-defined]  # never waits
+        transport.pause_reading()
+        try:
+            yield buffered
+        finally:
+            transport.resume_reading()
 
     def is_closing(self) -> bool:
         return self._writer.is_closing()
+
+    def has_disconnected(self) -> bool:
+        """Return whether the connection is closed in both directions."""
+        if self.is_closing():
+            return True
+        poll = select.poll()
+        poll.register(self._writer.get_extra_info("socket"), 0)  # a hangup is always reported
+        return bool(poll.poll(0))
 
     async def wait_until_headers_read(self) -> None:
         """Wait briefly until the client has read the headers, because docker-py loses data that arrives together with them."""
@@ -113,14 +152,26 @@ async def hijack(request: web.Request, content_type: str) -> HijackedConnection:
     return client
 
 
+def _find_plain_socket(transport: asyncio.BaseTransport) -> socket.socket | None:
+    """Return the socket that carries exactly the transport's bytes. TLS and the streams of HTTP/2 have none."""
+    if not isinstance(transport, asyncio.selector_events._SelectorSocketTransport):  # type: ignore[attr-defined]
+        return None
+    plain: socket.socket = transport.get_extra_info("socket")
+    return plain
+
+
 class _HijackedProtocol(asyncio.StreamReaderProtocol):
     """Notifies the HTTP server when a hijacked connection closes, because it counts open connections."""
 
-    def __init__(self, reader: asyncio.StreamReader, server: web.RequestHandler) -> None:
+    def __init__(self, reader: asyncio.StreamReader, server: web.RequestHandler, transport: asyncio.Transport) -> None:
         super().__init__(reader)
         self._server = server
+        self._socket = _find_plain_socket(transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        if self._socket is not None:
+            with contextlib.suppress(OSError):
+                self._socket.shutdown(socket.SHUT_RDWR)  # a duplicate must not keep the connection open
         super().connection_lost(exc)
         self._server.connection_lost(exc)
 
@@ -136,7 +187,7 @@ def take_over_connection(request: web.Request) -> HijackedConnection:
     protocol._message_tail = b""
     protocol.close()
     reader = asyncio.StreamReader(limit=1 << 20)
-    hijacked = _HijackedProtocol(reader, protocol)
+    hijacked = _HijackedProtocol(reader, protocol, transport)
     _allow_tls_half_close(transport)
     transport.set_protocol(hijacked)
     hijacked.connection_made(transport)
@@ -171,6 +222,16 @@ def _allow_tls_half_close(transport: asyncio.Transport) -> None:
     tls._start_shutdown = shut_down_if_closed
 
 
+async def _flush_tls(writer: asyncio.StreamWriter, encrypted: asyncio.Transport) -> None:
+    """Wait until the kernel has all output, because asyncio discards its buffers once both sides have sent EOF."""
+    writer.transport.set_write_buffer_limits(high=1)  # with 0, an empty buffer would count as full
+    await writer.drain()  # this does not cover the buffer of `encrypted`
+    fd = encrypted.get_extra_info("socket").fileno()
+    with FileIO(os.dup(fd)) as connection:  # the event loop reserves the original descriptor
+        while encrypted.get_write_buffer_size():
+            await wait_writable(connection.fileno())
+
+
 async def _send_eof(writer: asyncio.StreamWriter) -> None:
     """Send EOF to the client but keep reading. asyncio does not support this over TLS."""
     tls = getattr(writer.transport, "_ssl_protocol", None)
@@ -179,8 +240,7 @@ async def _send_eof(writer: asyncio.StreamWriter) -> None:
     if tls is None:
         writer.write_eof()
         return
-    writer.transport.set_write_buffer_limits(high=1)  # with 0, an empty buffer would count as full
-    await writer.drain()
+    await _flush_tls(writer, tls._transport)
     while tls._incoming.pending and not writer.is_closing():  # noqa: ASYNC110 - unwrap() fails on pending input; another task reads it
         await asyncio.sleep(0)
     if not writer.is_closing():

@@ -7,13 +7,12 @@ the user's token.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http, unauthenticated
+from common.api.http_connection import mark_authenticated
 from common.auth import caller, tickets
 from common.errors import Forbidden, Unavailable
 from common.model.dashboard_domain import DashboardDomain
@@ -38,7 +37,7 @@ class UnauthenticatedEndpoints:
         self._proxy_port = proxy_port
         self._provider_queue = ProviderQueue()
         self._handlers = {("GET", SIGN_IN_PATH): self._get_provider, ("POST", SIGN_IN_PATH): self._sign_in}
-        self._files: Mapping[str, bytes] = {}
+        self._static = dashboard.StaticFiles({})
         self._dashboard_enabled = dashboard_enabled
         if not dashboard_enabled:
             return
@@ -48,7 +47,7 @@ class UnauthenticatedEndpoints:
             ("DELETE", SESSION_PATH): self._delete_session,
         }
         try:
-            self._files = dashboard.load_static_files()
+            self._static = dashboard.StaticFiles(dashboard.load_static_files())
         except Unavailable as error:
             log.warning("dashboard is unavailable", reason=error.message)
 
@@ -58,26 +57,25 @@ class UnauthenticatedEndpoints:
             return await handler(request)
         if public_handler := self._handlers.get((request.method, request.path)):
             origin_checks.check_origin(request.headers)
-            if request.path == TICKET_PATH:  # it responds only to users, whose write follows on this connection
-                return await unauthenticated.exempt_from_auth_timeout(request, public_handler)
-            return await unauthenticated.close_if_unauthenticated(request, public_handler)
-        if request.method == "GET" and self._is_file(request.path):
-            return await unauthenticated.close_if_unauthenticated(request, self._serve_file)
+            return await public_handler(request)
+        if request.method in ("GET", "HEAD") and self._is_file(request.path):
+            return await self._serve_file(request)
         return await handler(request)
 
     def _is_file(self, path: str) -> bool:
-        return (self._dashboard_enabled and path in (PREFIX, f"{PREFIX}/")) or path.removeprefix(
-            f"{PREFIX}/"
-        ) in self._files
+        is_index = self._dashboard_enabled and path in (PREFIX, f"{PREFIX}/")
+        return is_index or path.removeprefix(f"{PREFIX}/") in self._static.files
 
     async def _serve_file(self, request: web.Request) -> web.StreamResponse:
-        if not self._files:
+        if not self._static.files:
             raise Unavailable(dashboard.NOT_BUILT_MESSAGE)
         if request.path == PREFIX:
             return dashboard.redirect_to_dashboard()
-        return dashboard.static_file_response(self._files, request.path.removeprefix(f"{PREFIX}/"))
+        return await self._static.respond(request, request.path.removeprefix(f"{PREFIX}/"))
 
     async def _issue_ticket(self, request: web.Request) -> web.StreamResponse:
+        await self._authenticate_bearer(request)  # before the query is parsed
+        mark_authenticated(request)  # the user's write follows on this connection
         token = tickets.bearer_token(request)
         at_domain = find_domain_visit(request) is not None
         ticket = await self._users.issue_ticket(token, request.query.get("for", ""), at_domain=at_domain)

@@ -19,7 +19,8 @@ from aiohttp import web
 from aiohttp.typedefs import Middleware
 
 from common.api import http, unauthenticated
-from common.errors import Conflict, Unauthorized, Unavailable
+from common.api.http_connection import is_anonymous
+from common.errors import Conflict, Unavailable
 from common.settings import DaemonSettings, group_id
 from common.text.addresses import split_address
 from common.version import VERSION as PACKAGE_VERSION
@@ -28,7 +29,6 @@ from worker.api.access.audit import AuditLog
 from worker.api.access.auth import authenticate_unix_peer
 from worker.api.domain.failed_sign_ins import FailedSignInLimit
 from worker.api.domain.gate import DomainGate, add_domain_headers
-from worker.api.domain.visit import lift_read_limit
 from worker.api.transport.connections import ConnectionLimitRunner
 from worker.api.transport.tls import ApiTls
 from worker.api.versions.negotiation import MAX_API_VERSION
@@ -48,16 +48,13 @@ def create_api_app(
 ) -> web.Application:
     """Build the application, with each route under "/" and "/v{version}". `public_endpoints` runs before `authenticate`."""
     app = http.create_http_application()
-    app.middlewares.insert(0, _close_if_unauthorized)
     if domain_gate is not None:
         app.middlewares.append(domain_gate.check_request)
         app.on_response_prepare.append(add_domain_headers)
     if public_endpoints is not None:
         app.middlewares.append(public_endpoints)
         app.on_response_prepare.append(dashboard.add_security_headers)
-    app.middlewares.extend([origin_checks.reject_cross_origin, authenticate, unauthenticated.exempt_from_auth_timeout])
-    if domain_gate is not None:
-        app.middlewares.append(lift_read_limit)
+    app.middlewares.extend([origin_checks.reject_cross_origin, authenticate, unauthenticated.admit_request])
     app.middlewares.insert(0, FailedSignInLimit().limit_failures)
     if audit is not None:
         app.middlewares.insert(0, audit.record_request)
@@ -68,19 +65,11 @@ def create_api_app(
     return app
 
 
-@web.middleware
-async def _close_if_unauthorized(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-    """Close a TLS connection after a 401, so that unauthenticated clients cannot keep it open."""
-    response = await handler(request)
-    if response.status == Unauthorized.status and request.secure:
-        response.force_close()
-    return response
-
-
-async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
+async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:
     response.headers["Api-Version"] = MAX_API_VERSION
     response.headers["Ostype"] = "linux"
-    response.headers["Server"] = SERVER_HEADER
+    if not is_anonymous(request):
+        response.headers["Server"] = SERVER_HEADER
     response.headers.setdefault("Docker-Experimental", "false")  # clients read it from the ping response
 
 
@@ -134,7 +123,7 @@ def _unlink_unless_replaced(path: Path, file: os.stat_result) -> None:
 async def accept_tls_connections(runner: web.AppRunner, sock: socket.socket, tls: ApiTls) -> None:
     """Accept TLS connections until canceled. Early clients wait until the server has its certificate."""
     await tls.ready.wait()
-    async with unauthenticated.serve_tls(runner, sock, tls.context):
+    async with unauthenticated.serve_tls(runner, sock, tls.context, unauthenticated.MAX_TOKEN_REQUEST_HEAD):
         await asyncio.get_running_loop().create_future()
 
 

@@ -151,14 +151,11 @@ class _VolumeEndpoints:
             ) from None
         replicated = set(filter(self._has_replicas, unused))
         unused -= kept | replicated
-        removed, space = [], 0
-        for info in selected:
-            if info.name in unused and not self._volumes.containers_using(info.name):
-                await self._volumes.remove(info.name)
-                removed.append(info.name)
-                space += max((info.usage_data or {}).get("Size", 0), 0)
+        deleted = await self._volumes.remove_unused([info.name for info in selected if info.name in unused])
+        removed = [info for info in selected if info.name in deleted]
+        space = sum(max((info.usage_data or {}).get("Size", 0), 0) for info in removed)
         self._events.publish("volume", "prune", "", {"reclaimed": str(space)})
-        report = {"VolumesDeleted": removed, "SpaceReclaimed": space}
+        report = {"VolumesDeleted": [info.name for info in removed], "SpaceReclaimed": space}
         if kept:
             report["VolumesKept"] = sorted(kept)
         if replicated:

@@ -160,6 +160,9 @@ class BuildClient(Protocol):
     async def get_credentials(self, registry: str) -> RegistryCredentials:
         """Return the credentials for pulling from a registry domain, or anonymous ones."""
 
+    def get_cluster_credentials(self, registry: str) -> RegistryCredentials:
+        """Return the credentials to try next. Only the builds of commits have them, and only the daemon's pulls see them."""
+
     async def has_ssh_agent(self, id: str) -> bool:
         """Return whether the client offers an SSH agent or keys under this id."""
 
@@ -181,6 +184,9 @@ class StaticBuildClient:
 
     async def get_credentials(self, registry: str) -> RegistryCredentials:
         return self._credentials.get(registry, ANONYMOUS)
+
+    def get_cluster_credentials(self, registry: str) -> RegistryCredentials:
+        return ANONYMOUS
 
     async def has_ssh_agent(self, id: str) -> bool:
         return False

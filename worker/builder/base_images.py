@@ -33,6 +33,7 @@ from worker.host.locks import KeyedLocks
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
 from worker.images.distribution.access import ImageOrigin, find_image_origin
+from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials, try_credentials
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.foreign_images import is_pulled_for_other_platform
 from worker.images.pins import GcPinSet
@@ -66,6 +67,7 @@ class BaseImageResolver:
         self._policy = self.request.base_policy or BasePolicy()
         self._locks = KeyedLocks()
         self._authorized: set[str] = set()
+        self._accepted_credentials: dict[str, RegistryCredentials] = {}  # by repository
         self._bases: dict[tuple[str, str], StoredImage] = {}  # by name and platform
         self._cache_images: dict[str, StoredImage] = {}
 
@@ -206,7 +208,7 @@ class BaseImageResolver:
         """Return "" for a user's tag, and if the registry fails."""
         if local and not self._catalog.is_build_tag(reference):
             return ""
-        credentials = await self.client.get_credentials(reference.domain)
+        credentials = await self._find_credentials(reference)
         try:
             return await self.distribution.check_reference(reference, credentials)
         except ShoalError:
@@ -232,7 +234,7 @@ class BaseImageResolver:
     ) -> _Choice:
         self.layer_pins.add(fallback.id, *fallback.chains)
         target = platforms.parse_platform(platform) if platform else platforms.host_platform()
-        credentials = await self.client.get_credentials(reference.domain)
+        credentials = await self._find_credentials(reference)
 
         def find_copy(digest: str) -> StoredImage | None:
             return self._find_local(f"{reference.name}@{digest}", str(target))
@@ -272,7 +274,7 @@ class BaseImageResolver:
                 self._catalog.record_build_name(image.id, reference)
             return _Choice(image, min(self._list_digests(image, reference), default=""))
 
-        digest = await self.distribution.resolve_digest(reference, await self.client.get_credentials(reference.domain))
+        digest = await self.distribution.resolve_digest(reference, await self._find_credentials(reference))
         pinned = reference._replace(tag="", digest=digest)
         image = await self._download(pinned, platform, step)
         self._record_copy(image, reference, pinned)
@@ -286,7 +288,7 @@ class BaseImageResolver:
     async def _download(
         self, reference: ImageReference, platform: str, step: BuildStepReporter, stall_timeout: float | None = None
     ) -> StoredImage:
-        credentials = await self.client.get_credentials(reference.domain)
+        credentials = await self._find_credentials(reference)
         pull = self.distribution.pull(reference, credentials, platform=platform, collectible=self.request.collectible)
         async with aclosing(pull) as messages:
             while True:
@@ -301,6 +303,24 @@ class BaseImageResolver:
             name = reference.familiar_reference
             raise NotFound(f"{name}: no matching image for {platform or 'this machine'}", ("image", name))
         return image
+
+    async def _find_credentials(self, reference: ImageReference) -> RegistryCredentials:
+        """Return the client's credentials, unless the build also has the cluster's and the registry denies them."""
+        own = await self.client.get_credentials(reference.domain)
+        stored = self.client.get_cluster_credentials(reference.domain)
+        if stored == ANONYMOUS:
+            return own
+
+        async def check(credentials: RegistryCredentials) -> RegistryCredentials:
+            await self.distribution.check_reference(reference, credentials)
+            return credentials
+
+        if reference.name not in self._accepted_credentials:
+            try:
+                self._accepted_credentials[reference.name] = await try_credentials((own, stored), check)
+            except ShoalError:  # the caller's own request reports it, or uses the node's copy
+                self._accepted_credentials[reference.name] = stored
+        return self._accepted_credentials[reference.name]
 
     def _list_digests(self, image: StoredImage, reference: ImageReference) -> set[str]:
         names = self._catalog.references(image.id)
@@ -336,7 +356,7 @@ class BaseImageResolver:
         if origin is ImageOrigin.LOCAL:
             await self._check_owner(reference, confinement)
         elif origin is ImageOrigin.PRIVATE:
-            await self.distribution.describe(reference, await self.client.get_credentials(reference.domain))
+            await self.distribution.describe(reference, await self._find_credentials(reference))
 
     async def _check_owner(self, reference: ImageReference, confinement: BuildConfinement) -> None:
         owner = await confinement.check_repository(reference)

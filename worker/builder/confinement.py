@@ -12,12 +12,13 @@ from common.auth.caller import DEPLOY
 from common.errors import Forbidden
 from common.model import NetworkSpec
 from common.model.container import Resources
+from common.model.network import BUILD_NETWORK_NAME
 from common.previews import PREVIEW_CPU_SHARES
 from common.text.image_reference import ImageReference
 from worker.builder.base import BuildConfinement, BuildRequest
 from worker.network.model.options import ICC
 
-ISOLATED_NETWORK = NetworkSpec(name="shoal-builds", driver="bridge", scope="local", options={ICC: "false"})
+ISOLATED_NETWORK = NetworkSpec(name=BUILD_NETWORK_NAME, driver="bridge", scope="local", options={ICC: "false"})
 MAX_PROCESSES = 4096  # per RUN command
 # These can only lower what a command gets. Every other resource setting is rejected, including any that is added later.
 _ALLOWED_RESOURCES = ("memory", "memory_swap", "cpu_period", "cpu_quota", "cpuset_cpus", "cpuset_mems")

@@ -42,7 +42,7 @@ from worker.runtime.process import chown_pipes
 from worker.runtime.start_errors import translate_start_error
 from worker.runtime.users import resolve_user
 
-_ID_PREFIX = "build-"
+BUILD_ID_PREFIX = "build-"
 _CHUNK_SIZE = 1 << 15
 _KILL_ATTEMPTS, _KILL_RETRY_DELAY = 500, 0.01
 
@@ -72,10 +72,10 @@ class BuildCommandRunner:
     async def remove_leftover_containers(self) -> None:
         """Remove the containers that a previous daemon left behind."""
         self._bundles.mkdir(mode=0o700, exist_ok=True)
-        ids = {path.name for path in self._runtime.oci.root.glob(f"{_ID_PREFIX}*")}
+        ids = {path.name for path in self._runtime.oci.root.glob(f"{BUILD_ID_PREFIX}*")}
         for mount in cgroup_hierarchies().mount_points():
             group = mount / self._settings.cgroup_root.lstrip("/")
-            ids |= {path.name for path in group.glob(f"{_ID_PREFIX}*")}
+            ids |= {path.name for path in group.glob(f"{BUILD_ID_PREFIX}*")}
         for id in ids:
             await self._remove(id)
         if leftovers := list(self._bundles.iterdir()):
@@ -83,7 +83,7 @@ class BuildCommandRunner:
 
     async def run(self, command: RunStepCommand, root: Path, output: OutputCallback) -> int:
         """Run the command in `root` and return its exit code. Cancellation removes the container. Raises CommandStartFailed."""
-        id = _ID_PREFIX + random_hex_id()[:24]
+        id = BUILD_ID_PREFIX + random_hex_id()[:24]
         bundle = self._bundles / id
         bundle.mkdir(mode=0o700)
         users = self.users if self.users.ids is not None else None

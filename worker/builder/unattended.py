@@ -19,6 +19,10 @@ def mark_unattended() -> None:
     _is_unattended.set(True)
 
 
+def is_unattended() -> bool:
+    return _is_unattended.get()
+
+
 def limit_if_unattended(request: BuildRequest) -> BuildRequest:
     if not _is_unattended.get():
         return request

@@ -10,6 +10,8 @@ from itertools import chain
 from pathlib import Path
 
 from common.errors import ShoalError
+from common.host.child_process import kill_process
+from worker.disk.deploy_reserve import RESERVE_FILE
 from worker.images.components import ImageStoreComponents
 from worker.volumes.pool.layout import VolumePoolLayout
 from worker.volumes.pool.space import measure_pool_space
@@ -31,7 +33,7 @@ async def measure_additional_usage(
         "Logs": chain(root.glob("containers/*/*.log*"), [root / "task-logs"]),
         "Volume Replicas": [root / "volumes" / ".copies"],
         "Backups": [root / "backups"],
-        "Cluster State": [root / "raft", root / "session", root / "usage"],
+        "Cluster State": [root / "raft", root / "session", root / "usage", root / RESERVE_FILE],
     }
     sizes = {category: await measure_allocated_bytes(members) for category, members in paths.items()}
     pool = VolumePoolLayout(root)
@@ -49,15 +51,30 @@ async def measure_additional_usage(
 
 async def measure_allocated_bytes(paths: Iterable[Path], excluded: Iterable[str] = ()) -> int:
     """Return the disk space of files and directory trees, without crossing file systems. Missing paths count as empty."""
+    exclusions = [f"--exclude={glob.escape(path)}" for path in excluded]
+    return sum((await _run_du(paths, "--block-size=1", *exclusions)).values())
+
+
+async def measure_each(paths: Iterable[Path], *, count_files: bool) -> dict[Path, int]:
+    """Return the disk space, or the number of files, of each directory tree that exists."""
+    amounts = await _run_du(paths, "--inodes" if count_files else "--block-size=1")
+    return {Path(os.fsdecode(name)): amount for name, amount in amounts.items()}
+
+
+async def _run_du(paths: Iterable[Path], *extra_options: str) -> dict[bytes, int]:
     names = await asyncio.to_thread(lambda: b"".join(os.fsencode(path) + b"\0" for path in paths))
     if not names:
-        return 0
+        return {}
     pipe = asyncio.subprocess.PIPE
-    options = "--summarize", "--total", "--one-file-system", "--block-size=1", "--null", "--files0-from=-"
-    exclusions = (f"--exclude={glob.escape(path)}" for path in excluded)
-    process = await asyncio.create_subprocess_exec("du", *options, *exclusions, stdin=pipe, stdout=pipe, stderr=pipe)
-    stdout, stderr = await process.communicate(names)
-    total = stdout.rstrip(b"\0").rpartition(b"\0")[2].partition(b"\t")[0]
-    if not total.isdigit():  # the exit status is also 1 if a file was deleted during the scan
+    options = "--summarize", "--total", "--one-file-system", "--null", "--files0-from=-", *extra_options
+    process = await asyncio.create_subprocess_exec("du", *options, stdin=pipe, stdout=pipe, stderr=pipe)
+    try:
+        stdout, stderr = await process.communicate(names)
+    except asyncio.CancelledError:
+        kill_process(process)
+        raise
+
+    *rows, total = (row.partition(b"\t") for row in stdout.rstrip(b"\0").split(b"\0"))
+    if not total[0].isdigit():  # the exit status is also 1 if a file was deleted during the scan
         raise ShoalError(f"failed to measure disk usage with du: {stderr.decode(errors='replace').strip()}")
-    return int(total)
+    return {name: int(amount) for amount, _, name in rows}

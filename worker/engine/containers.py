@@ -25,6 +25,7 @@ from worker.engine.container.log_archive import TaskLogArchive
 from worker.engine.container.record import ContainerState
 from worker.engine.container.store import ContainerStore
 from worker.engine.lifecycle import creation, network_connect, removal, running, stopping, update
+from worker.engine.lifecycle.limit_watch import watch_limits
 from worker.engine.lifecycle.recovery import recover_containers
 from worker.engine.lifecycle.running import StopHook
 from worker.engine.lifecycle.update import ContainerUpdateRequest
@@ -87,6 +88,7 @@ class ContainerManager:
         await recover_containers(self._deps)
 
     async def run(self) -> None:
+        self._deps.background.spawn("watch limits", watch_limits(self._deps))
         await self._deps.background.run()
 
     def spawn_background(self, name: str, work: Coroutine[Any, Any, None]) -> None:

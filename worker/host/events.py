@@ -6,11 +6,13 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing
 
 import msgspec
 
 HISTORY_SIZE = 1024  # events kept for `since`, as in Docker
 MAX_BACKLOG = 4096  # events by which a subscriber may lag before it is dropped
+MAX_BATCH_SIZE = 128  # events that are processed without yielding to the event loop
 
 
 class Actor(msgspec.Struct, frozen=True):
@@ -34,7 +36,7 @@ class EventBus:
 
     def __init__(self) -> None:
         self._recent: deque[EngineEvent] = deque(maxlen=HISTORY_SIZE)
-        self._subscribers: set[asyncio.Queue[EngineEvent | None]] = set()
+        self._subscribers: set[asyncio.Queue[EngineEvent]] = set()
 
     def publish(
         self,
@@ -50,9 +52,7 @@ class EventBus:
         self._recent.append(event)
         for queue in tuple(self._subscribers):
             if queue.full():
-                self._subscribers.discard(queue)
-                queue.get_nowait()
-                queue.put_nowait(None)
+                self._subscribers.discard(queue)  # its stream ends once the queue is empty
             else:
                 queue.put_nowait(event)
 
@@ -61,13 +61,27 @@ class EventBus:
 
     async def subscribe(self, *, since_nano: int | None = None) -> AsyncGenerator[EngineEvent, None]:
         """Yield events from `since_nano` (or from now, if None), until the caller stops or falls too far behind."""
-        queue: asyncio.Queue[EngineEvent | None] = asyncio.Queue(MAX_BACKLOG)
+        async with aclosing(self.subscribe_batches(since_nano=since_nano)) as batches:
+            async for batch in batches:
+                for event in batch:
+                    yield event
+
+    async def subscribe_batches(self, *, since_nano: int | None = None) -> AsyncGenerator[list[EngineEvent], None]:
+        """Like `subscribe`, but yield the events that are waiting together, up to MAX_BATCH_SIZE."""
+        queue: asyncio.Queue[EngineEvent] = asyncio.Queue(MAX_BACKLOG)
         past = [e for e in self._recent if e.time_nano >= since_nano] if since_nano is not None else []
         self._subscribers.add(queue)
         try:
-            for event in past:
-                yield event
-            while (new := await queue.get()) is not None:
-                yield new
+            for batch in split_into_batches(past):
+                yield batch
+            while queue in self._subscribers or not queue.empty():
+                waiting = [await queue.get()]
+                while len(waiting) < MAX_BATCH_SIZE and not queue.empty():
+                    waiting.append(queue.get_nowait())
+                yield waiting
         finally:
             self._subscribers.discard(queue)
+
+
+def split_into_batches(events: list[EngineEvent]) -> list[list[EngineEvent]]:
+    return [events[start : start + MAX_BATCH_SIZE] for start in range(0, len(events), MAX_BATCH_SIZE)]

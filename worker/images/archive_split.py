@@ -13,7 +13,8 @@ from typing import Any
 
 from common.errors import InvalidArgument, TooLarge
 from common.limits import MAX_ARCHIVE_MEMBERS
-from worker.images.layer_io import BlobWriter, read_magic
+from worker.images.chunk_sinks import StreamDigest, write_blob
+from worker.images.layer_io import read_magic
 from worker.images.tar.compression import decompress
 from worker.images.tar.tarformat import FILE, HARD_LINK, SYMLINK, TarEntry
 from worker.images.tar.tarread import DataReader, TarByteReader, read_tar_entries
@@ -47,7 +48,8 @@ def _normalize_name(name: str) -> str:
 
 
 def _write_member(path: Path, entry: TarEntry, data: DataReader) -> dict[str, Any]:
-    writer = BlobWriter(path)
-    for view in data():
-        writer.write(bytes(view))
-    return {"file": path.name, "size": entry.size, "digest": writer.finish()}
+    hashed = StreamDigest()
+    with write_blob(path, hashed) as write:
+        for view in data():
+            write(view)
+    return {"file": path.name, "size": entry.size, "digest": hashed.digest}

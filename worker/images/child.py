@@ -9,12 +9,10 @@ At worst, a malicious archive crashes this process. The process dies with the da
 from __future__ import annotations
 
 import errno
-import fcntl
 import json
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -44,7 +42,7 @@ from worker.images.layer_io import (
     unpack_layer,
 )
 from worker.images.rootview import open_container_root
-from worker.images.tar.compression import CHUNK_SIZE, decompress
+from worker.images.tar.compression import decompress
 from worker.images.tar.extractor import TarExtractOptions
 from worker.images.tar.packer import TarPacker, assemble_tar_stream
 from worker.images.tar.tarread import TarByteReader
@@ -56,7 +54,7 @@ _STDIN, _STDOUT = 0, 1
 def _extract_layer(job: ExtractLayerJob) -> Any:
     options = TarExtractOptions(max_bytes=job["max_bytes"])
     return unpack_and_store_layer(
-        read_chunks(_STDIN), Path(job["folder"]), Path(job["blob"]), options, job["form"]
+        read_chunks(_STDIN), Path(job["folder"]), Path(job["blob"]), options, job["form"], job.get("source")
     )._asdict()
 
 
@@ -96,7 +94,6 @@ def _put_archive(job: PutArchiveJob) -> Any:
         whiteouts=False, owner=_owner(job), keep_kind=job["keep_kind"], keep_links=job["keep_links"]
     )
     root = open_container_root(job)
-    _enlarge_pipe(_STDIN)
     chunks = decode_sparse_frames(sys.stdin.buffer.read) if job.get("frames") else read_chunks(_STDIN)
     containerpath.put_archive(root, job["path"], TarByteReader(decompress(read_magic(chunks), chunks)), options)
     return None
@@ -147,21 +144,15 @@ def _open_directory(path: str) -> int:
 
 def _run(job: FileJob | StreamingFileJob) -> None:
     if stream := _STREAMING_JOBS.get(job["do"]):
-        _enlarge_pipe(_STDOUT)
         head, chunks = stream(job)
         _send_response({"ok": head})
         framer = SparseFrameEncoder()
         for chunk in chunks:
-            _write(framer.encode(chunk))
+            for part in framer.encode(chunk):
+                _write(part)
         _write(framer.flush())
     else:
         _send_response({"ok": _JOBS[job["do"]](job)})
-
-
-def _enlarge_pipe(pipe: int) -> None:
-    """Enlarge the pipe if possible: at the default size, every 64 KiB costs the daemon one event loop iteration."""
-    with suppress(OSError):
-        fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, 2 * CHUNK_SIZE)
 
 
 def _send_response(response: dict[str, Any]) -> None:
@@ -220,4 +211,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    os._exit(main())  # nothing is buffered, and the daemon would wait for the interpreter's cleanup

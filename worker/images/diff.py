@@ -5,111 +5,150 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from worker.images.base import FileChange
 from worker.images.overlay_format import OPAQUE_XATTR
-from worker.runtime.syscalls import lstat_without_symlinks
+from worker.runtime.syscalls import open_directory, open_without_symlinks
 
 MODIFIED, ADDED, DELETED = 0, 1, 2
+_REPLACED_ERRORS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+
+_Layers = dict[int, int]  # maps a lower layer's root to one of its directories, as descriptors; highest layer first
 
 
 def list_overlay_changes(upper: Path, lowers: Sequence[Path]) -> list[FileChange]:
     """List changes by path, as Docker's overlay driver does. `lowers` is highest first. Blocking: call it in a thread."""
     changes: dict[str, int] = {}
     with ExitStack() as stack:
-        lower_fds = [_open_directory(lower, stack) for lower in lowers]
-        for path, status in _walk(upper, ""):
-            kind = _change_kind(upper, lower_fds, path, status)
-            if kind is None:
-                continue
-            if kind != MODIFIED and (parent := os.path.dirname(path)) != "/":
-                changes.setdefault(parent, MODIFIED)
-            changes[path] = kind
-    return [FileChange(path, kind) for path, kind in sorted(changes.items())]
+        roots = [stack.enter_context(open_directory(lower)) for lower in lowers]
+        roots_by_path = {"": roots}  # the lower layers that overlayfs merges into each directory
+        for parent, entries in _walk(upper):
+            with _open_layers(roots_by_path.pop(parent, []), parent) as layers:
+                for entry in entries:
+                    path = f"{parent}/{entry.name}"
+                    lower, merged_roots = _find_in_layers(layers, entry.name)
+                    if merged_roots:
+                        roots_by_path[path] = merged_roots
+
+                    kind = _change_kind(entry, lower, upper, path)
+                    if kind is None:
+                        continue
+                    if kind != MODIFIED and parent:
+                        changes.setdefault(parent, MODIFIED)
+                    changes[path] = kind
+    return [FileChange(path, changes[path]) for path in sorted(changes)]
 
 
-def _open_directory(path: Path, stack: ExitStack) -> int:
-    descriptor = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    stack.callback(os.close, descriptor)
-    return descriptor
+def measure_directories(directories: Mapping[str, Path]) -> dict[str, int]:
+    """Return the `disk_usage` of each directory. Blocking: call it in a thread, which costs more to start than most of them."""
+    return {key: disk_usage(path) for key, path in directories.items()}
 
 
 def disk_usage(directory: Path) -> int:
     """Return the total bytes of files under `directory`, counting hard links once. Blocking: call it in a thread."""
-    seen: set[tuple[int, int]] = set()
+    linked: set[tuple[int, int]] = set()
     total = 0
-    for _, status in _walk(directory, ""):
-        key = (status.st_dev, status.st_ino)
-        if status.st_nlink == 1 or stat.S_ISDIR(status.st_mode) or key not in seen:
-            total += status.st_size if stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode) else 0
-            seen.add(key)
-    return total
-
-
-def _walk(root: Path, prefix: str) -> Iterator[tuple[str, os.stat_result]]:
-    """Yield (path with a leading slash, stat result) recursively, skipping entries that are deleted during the scan."""
-    pending = [(str(root), prefix)]
-    while pending:
-        directory, parent = pending.pop()
-        try:
-            entries = list(os.scandir(directory))
-        except (FileNotFoundError, NotADirectoryError):
-            continue
+    for _, entries in _walk(directory):
         for entry in entries:
+            if not (entry.is_file(follow_symlinks=False) or entry.is_symlink()):
+                continue
             try:
                 status = entry.stat(follow_symlinks=False)
             except FileNotFoundError:
                 continue
-            yield f"{parent}/{entry.name}", status
-            if stat.S_ISDIR(status.st_mode):
-                pending.append((entry.path, f"{parent}/{entry.name}"))
+            if status.st_nlink > 1:
+                if (status.st_dev, status.st_ino) in linked:
+                    continue
+                linked.add((status.st_dev, status.st_ino))
+            total += status.st_size
+    return total
 
 
-def _change_kind(upper: Path, lowers: Sequence[int], path: str, status: os.stat_result) -> int | None:
-    """Classify a change. Return None for a directory that was copied up only because a descendant changed."""
-    if _is_whiteout(status):
-        return DELETED
-    lower = _stat_in_lowers(lowers, path.lstrip("/"))
-    if lower is None:
-        return ADDED
-    if stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(lower.st_mode):
+def _walk(top: Path) -> Iterator[tuple[str, list[os.DirEntry[str]]]]:
+    """Yield each directory's path and entries, parents first. The top's path is "", and the others start with a slash.
+
+    A directory that is deleted or replaced with a symlink during the scan is skipped. Entries are valid until the next step.
+    """
+    try:
+        root = os.open(top, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    except (FileNotFoundError, NotADirectoryError):
+        return
+    pending = [""]
+    try:
+        while pending:
+            path = pending.pop()
+            try:
+                directory = open_without_symlinks(root, f".{path}", os.O_RDONLY | os.O_DIRECTORY)
+            except OSError as error:
+                if error.errno not in _REPLACED_ERRORS:
+                    raise
+                continue
+            try:
+                entries = list(os.scandir(directory))
+                pending += [f"{path}/{entry.name}" for entry in entries if entry.is_dir(follow_symlinks=False)]
+                yield path, entries
+            finally:
+                os.close(directory)
+    finally:
+        os.close(root)
+
+
+@contextmanager
+def _open_layers(roots: Sequence[int], path: str) -> Iterator[_Layers]:
+    layers: _Layers = {}
+    try:
+        for root in roots:
+            layers[root] = open_without_symlinks(root, f".{path}", os.O_PATH | os.O_DIRECTORY)
+        yield layers
+    finally:
+        for directory in layers.values():
+            os.close(directory)
+
+
+def _find_in_layers(layers: _Layers, name: str) -> tuple[os.stat_result | None, list[int]]:
+    """Look up `name` as overlayfs would. Return its status and, for a directory, the roots of the layers that it merges."""
+    visible = None
+    roots = []
+    for root, directory in layers.items():
+        try:
+            status = os.lstat(name, dir_fd=directory)
+        except FileNotFoundError:
+            continue
+        if visible is None and not _is_whiteout(status):
+            visible = status
+        if not stat.S_ISDIR(status.st_mode):
+            break
+        roots.append(root)
+        if _is_opaque(f"/proc/self/fd/{directory}/{name}"):
+            break
+    return visible, roots
+
+
+def _change_kind(entry: os.DirEntry[str], lower: os.stat_result | None, upper: Path, path: str) -> int | None:
+    """Classify a change. Return None for an entry that has just been deleted, or a directory that was merely copied up."""
+    if entry.is_file(follow_symlinks=False):  # known without a system call
+        return ADDED if lower is None else MODIFIED
+
+    with suppress(FileNotFoundError):
+        status = entry.stat(follow_symlinks=False)
+        if _is_whiteout(status):
+            return DELETED
+        if lower is None:
+            return ADDED
+        if not (stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(lower.st_mode)):
+            return MODIFIED
         if _is_opaque(f"{upper}{path}"):
             return DELETED
-        metadata = (status.st_mode, status.st_uid, status.st_gid, int(status.st_mtime))
-        if metadata == (lower.st_mode, lower.st_uid, lower.st_gid, int(lower.st_mtime)):
-            return None
-    return MODIFIED
-
-
-def _stat_in_lowers(lowers: Sequence[int], path: str) -> os.stat_result | None:
-    """Stat `path` in the lower layers as overlayfs would merge them."""
-    for lower in lowers:
-        try:
-            status = lstat_without_symlinks(lower, path)
-        except (FileNotFoundError, NotADirectoryError):
-            if _hides_lower_layers(lower, path):
-                return None
-        except OSError as error:
-            if error.errno != errno.ELOOP:
-                raise
-            return None
-        else:
-            return None if _is_whiteout(status) else status
+        if _directory_metadata(status) != _directory_metadata(lower):
+            return MODIFIED
     return None
 
 
-def _hides_lower_layers(lower: int, path: str) -> bool:
-    """Return whether this layer hides `path` in the layers below it, because a parent is opaque or not a directory."""
-    while path := os.path.dirname(path):
-        try:
-            status = lstat_without_symlinks(lower, path)
-        except (FileNotFoundError, NotADirectoryError):
-            continue
-        return not stat.S_ISDIR(status.st_mode) or _is_opaque(f"/proc/self/fd/{lower}/{path}")
-    return False
+def _directory_metadata(status: os.stat_result) -> tuple[int, int, int, int]:
+    return status.st_mode, status.st_uid, status.st_gid, int(status.st_mtime)
 
 
 def _is_whiteout(status: os.stat_result) -> bool:

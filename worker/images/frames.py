@@ -22,12 +22,12 @@ class SparseFrameEncoder:
     def __init__(self) -> None:
         self._pending_zeroes = 0
 
-    def encode(self, chunk: bytes) -> bytes:
-        """Return the frames for a chunk, or b"" while zeroes are accumulating."""
+    def encode(self, chunk: bytes) -> list[bytes]:
+        """Return the parts of the frames for a chunk, which is not copied. There are none while zeroes are accumulating."""
         if chunk is ZERO_BUFFER or ZERO_BUFFER.startswith(chunk):
             self._pending_zeroes += len(chunk)
-            return self.flush() if self._pending_zeroes >= _MAX_PENDING_ZEROES else b""
-        return self.flush() + FRAME_HEADER.pack(DATA_FRAME, len(chunk)) + chunk
+            return [self.flush()] if self._pending_zeroes >= _MAX_PENDING_ZEROES else []
+        return [self.flush() + FRAME_HEADER.pack(DATA_FRAME, len(chunk)), chunk]
 
     def flush(self) -> bytes:
         count, self._pending_zeroes = self._pending_zeroes, 0
@@ -41,10 +41,5 @@ def decode_sparse_frames(read: Callable[[int], bytes]) -> Iterator[bytes]:
         if kind == DATA_FRAME:
             yield read(count)
         else:
-            yield from iter_zeroes(count, ZERO_BUFFER)
-
-
-def iter_zeroes(count: int, buffer: bytes) -> Iterator[bytes]:
-    """Yield `count` zero bytes by repeating the all-zero buffer `buffer`."""
-    for remaining in range(count, 0, -len(buffer)):
-        yield buffer[:remaining]  # a full slice is not copied
+            for remaining in range(count, 0, -len(ZERO_BUFFER)):
+                yield ZERO_BUFFER[:remaining]  # a full slice is not copied

@@ -9,11 +9,19 @@ class LayerDestination(TypedDict):
     form: str  # the layer format
 
 
+class HashedFile(TypedDict):
+    """Names a synced file and the digest that was computed while it was written."""
+
+    path: str
+    digest: str
+
+
 class ExtractLayerJob(LayerDestination):
     """Extracts a tar from standard input ("layer"), or from `blob` while it downloads ("pulled")."""
 
     do: Literal["layer", "pulled"]
     max_bytes: int
+    source: NotRequired[HashedFile | None]  # the file that is open as standard input; a released daemon omits it
 
 
 class CommitLayerJob(LayerDestination):

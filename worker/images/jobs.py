@@ -10,19 +10,21 @@ import json
 import os
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from common import errors
 from common.host.child_process import kill_process, start_job_process
-from worker.images.frames import DATA_FRAME, FRAME_HEADER, ZEROES_FRAME, SparseFrameEncoder, iter_zeroes
+from worker.images.frames import DATA_FRAME, FRAME_HEADER, ZEROES_FRAME, SparseFrameEncoder
+from worker.images.job_pipe import JobPipe
 from worker.images.job_types import FileJob, StreamingFileJob
 
 _CHUNK_SIZE = 1 << 18
 _ZERO_CHUNK = bytes(_CHUNK_SIZE)  # about one socket write; asyncio would copy any excess
 _MAX_RESPONSE_BYTES = 64 << 20  # fits the index of an archive with 100,000 members
+_MAX_STREAM_RESPONSE_BYTES = 1 << 18  # the line before a stream; an error may quote a path
 # Without these, glibc returns each chunk's memory to the kernel and faults it in again for the next chunk.
 _MALLOC_TUNING_ENV = {"MALLOC_MMAP_THRESHOLD_": str(2 << 20), "MALLOC_TRIM_THRESHOLD_": str(4 << 20)}
 _INCOMPLETE_MESSAGE = "failed to archive the files: the archive is incomplete"
@@ -48,10 +50,10 @@ async def run_subprocess_job(job: FileJob, source: JobInput = None) -> Any:
 
     Concurrency is limited to one job per CPU. Jobs with streamed input are exempt, because they wait on the sender.
     """
-    if source is None or isinstance(source, Path):
-        async with _job_semaphore():
-            return await _run(job, source)
-    return await _run(job, source)
+    if source is not None and not isinstance(source, Path):
+        return await _run_with_stream(job, source)
+    async with _job_semaphore():
+        return await _run_with_file(job, source)
 
 
 def _job_semaphore() -> asyncio.Semaphore:
@@ -61,54 +63,67 @@ def _job_semaphore() -> asyncio.Semaphore:
     return _semaphores[loop]
 
 
-async def _run(job: FileJob, source: JobInput) -> Any:
-    process = await _start(job, source)
+async def _run_with_file(job: FileJob, source: Path | None) -> Any:
+    process = await _start_with_file(job, source)
     try:
-        if source is None or isinstance(source, Path):
-            result = await _read_result(process)
-        else:
-            result = await _feed_and_read_result(process, _encode_frames(source) if job.get("frames") else source)
+        result = await _read_result(process)
         await process.wait()
     finally:
         await _kill_and_wait(process)
     return result
 
 
+async def _run_with_stream(job: FileJob, source: AsyncIterator[bytes]) -> Any:
+    with JobPipe(to_child=True) as pipe:
+        process = await _spawn(job, stdin=pipe.child_end.fileno())
+        try:
+            pipe.child_end.close()
+            result = await _feed_and_read_result(process, pipe, _encode_input(job, source))
+            await process.wait()
+        finally:
+            await _kill_and_wait(process)  # before the pipe closes, which the child would take for the input's end
+    return result
+
+
 @asynccontextmanager
 async def stream_subprocess_job(job: StreamingFileJob) -> AsyncIterator[tuple[Any, AsyncGenerator[bytes, None]]]:
     """Start a job whose result is followed by a stream, and yield (result, chunks). Exiting early kills the child."""
-    process = await _start({**job, "frames": True}, None)  # a child of 0.8.0 requires the key
-    try:
-        yield await _read_result(process), _read_output(process)
-    finally:
-        await _kill_and_wait(process)
+    with JobPipe(to_child=False) as pipe:
+        process = await _spawn({**job, "frames": True}, stdout=pipe.child_end.fileno())  # 0.8.0 requires the key
+        try:
+            pipe.child_end.close()
+            line = await pipe.read_line(_MAX_STREAM_RESPONSE_BYTES)
+            if not line.endswith(b"\n"):
+                pipe.close()  # a child that is still writing exits
+            yield await _parse_response(process, line), _read_output(process, pipe)
+        finally:
+            await _kill_and_wait(process)
 
 
-async def _encode_frames(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def _encode_input(job: FileJob, source: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]]:
     framer = SparseFrameEncoder()
     async for chunk in source:
-        if frame := framer.encode(chunk):
-            yield frame
-    yield framer.flush()
+        yield framer.encode(chunk) if job.get("frames") else [chunk]
+    yield [framer.flush()]
 
 
-async def _start(job: Mapping[str, object], source: JobInput) -> Process:
-    if isinstance(source, Path):
-        with source.open("rb") as file:
-            return await _spawn(job, file.fileno())
-    return await _spawn(job, DEVNULL if source is None else PIPE)
+async def _start_with_file(job: FileJob, source: Path | None) -> Process:
+    if source is None:
+        return await _spawn(job)
+    with source.open("rb") as file:
+        return await _spawn(job, stdin=file.fileno())
 
 
-async def _spawn(job: Mapping[str, object], stdin: int) -> Process:
-    return await start_job_process("worker.images.child", job, stdin=stdin, env=_MALLOC_TUNING_ENV)
+async def _spawn(job: Mapping[str, object], *, stdin: int = DEVNULL, stdout: int = PIPE) -> Process:
+    return await start_job_process("worker.images.child", job, stdin=stdin, stdout=stdout, env=_MALLOC_TUNING_ENV)
 
 
-async def _feed_and_read_result(process: Process, source: AsyncIterator[bytes]) -> Any:
+async def _feed_and_read_result(process: Process, pipe: JobPipe, source: AsyncIterator[list[bytes]]) -> Any:
     """Write the source to the child while awaiting its result, because it may reject the input at any point."""
     failures: list[errors.ShoalError] = []
     result: Any = None
     async with asyncio.TaskGroup() as group:
-        writer = group.create_task(_write_input(process, source, failures))
+        writer = group.create_task(_write_input(process, pipe, source, failures))
         try:
             result = await _read_result(process)
         except errors.ShoalError as error:
@@ -119,25 +134,28 @@ async def _feed_and_read_result(process: Process, source: AsyncIterator[bytes]) 
     return result
 
 
-async def _write_input(process: Process, source: AsyncIterator[bytes], failures: list[errors.ShoalError]) -> None:
+async def _write_input(
+    process: Process, pipe: JobPipe, source: AsyncIterator[list[bytes]], failures: list[errors.ShoalError]
+) -> None:
     """Write the source to stdin. If the source fails, kill the child, so that a partial archive is never taken as complete."""
-    assert process.stdin is not None
     try:
-        async for chunk in source:
+        async for parts in source:
             try:
-                process.stdin.write(chunk)
-                await process.stdin.drain()
-            except (BrokenPipeError, ConnectionResetError):
+                await pipe.write(parts)
+            except BrokenPipeError:
                 return  # the child rejected the input; its response has the reason
-        process.stdin.close()
+        pipe.close()
     except errors.ShoalError as error:
         failures.append(error)
-        process.kill()
+        kill_process(process)
 
 
 async def _read_result(process: Process) -> Any:
     assert process.stdout is not None
-    line = await read_line(process.stdout)
+    return await _parse_response(process, await read_line(process.stdout))
+
+
+async def _parse_response(process: Process, line: bytes) -> Any:
     if not line.endswith(b"\n"):
         raise errors.ShoalError(f"file helper process exited unexpectedly with status {await process.wait()}")
     return parse_job_result(line)
@@ -164,20 +182,22 @@ def parse_job_result(line: bytes) -> Any:
     return response["ok"]
 
 
-async def _read_output(process: Process) -> AsyncGenerator[bytes, None]:
+async def _read_output(process: Process, pipe: JobPipe) -> AsyncGenerator[bytes, None]:
     """Yield the stream that follows the result. Raises ShoalError if the child fails before completing it."""
-    assert process.stdout is not None
-    with suppress(asyncio.IncompleteReadError):  # EOF; the exit status shows if it was premature
-        while True:
-            kind, count = FRAME_HEADER.unpack(await process.stdout.readexactly(FRAME_HEADER.size))
-            if kind == DATA_FRAME:
-                yield await process.stdout.readexactly(count)
-            elif kind == ZEROES_FRAME:
-                for chunk in iter_zeroes(count, _ZERO_CHUNK):
-                    yield chunk
-                    await asyncio.sleep(0)  # let other tasks run: writes to a fast client never suspend
-            else:  # an error response instead of a frame
+    while len(header := await pipe.read_exactly(FRAME_HEADER.size)) == FRAME_HEADER.size:
+        kind, count = FRAME_HEADER.unpack(header)
+        if kind not in (DATA_FRAME, ZEROES_FRAME):  # an error response instead of a frame
+            raise errors.ShoalError(_INCOMPLETE_MESSAGE)
+
+        while count:
+            size = min(count, _CHUNK_SIZE)
+            chunk = await pipe.read(size) if kind == DATA_FRAME else _ZERO_CHUNK[:size]
+            if not chunk:
                 raise errors.ShoalError(_INCOMPLETE_MESSAGE)
+            count -= len(chunk)
+            yield chunk
+            await asyncio.sleep(0)  # let other tasks run: a fast child and a fast client never suspend this one
+
     if await process.wait() != 0:
         raise errors.ShoalError(_INCOMPLETE_MESSAGE)
 

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import stat
-import zlib
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from common.errors import InvalidArgument
+from worker.images.chunk_sinks import ChunkSink, StreamDigest, run_in_background, tee, write_blob
 from worker.images.erofs import EROFS_FILENAME, FORMAT_FILES
+from worker.images.job_types import HashedFile
 from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression
 from worker.images.tar.extractor import TarExtractOptions, TarExtractor
 from worker.images.tar.tarread import TarByteReader
@@ -24,8 +26,8 @@ if TYPE_CHECKING:
 GZIP_LAYER = "application/vnd.oci.image.layer.v1.tar+gzip"
 PLAIN_LAYER = "application/vnd.oci.image.layer.v1.tar"
 ZSTD_LAYER = "application/vnd.oci.image.layer.v1.tar+zstd"
+_MEDIA_TYPES = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}  # the compressions that a blob keeps
 _MAGIC_LENGTH = 16  # bytes
-_MAX_PENDING_CHUNKS = 4
 
 
 class UnpackedLayer(NamedTuple):
@@ -42,115 +44,97 @@ class UnpackedLayer(NamedTuple):
     entries: int
 
 
-class BlobWriter:
-    """Writes a new blob file and computes its digest and size. The caller renames or removes the file."""
-
-    def __init__(self, path: Path) -> None:
-        self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        self._hash = hashlib.sha256()
-        self.size = 0
-
-    def write(self, data: bytes) -> None:
-        view = memoryview(data)
-        while view:
-            view = view[os.write(self._file, view) :]
-        self._hash.update(data)
-        self.size += len(data)
-
-    def finish(self) -> str:
-        os.fsync(self._file)
-        os.close(self._file)
-        return "sha256:" + self._hash.hexdigest()
-
-
 def unpack_and_store_layer(
-    chunks: Iterator[bytes], directory: Path, blob: Path, options: TarExtractOptions, layer_format: str
+    chunks: Iterator[bytes],
+    directory: Path,
+    blob: Path,
+    options: TarExtractOptions,
+    layer_format: str,
+    source: HashedFile | None = None,
 ) -> UnpackedLayer:
     """Unpack a layer with any supported compression (see `unpack_tar_as_layer`) and store its archive in the new file `blob`.
 
     gzip and zstd streams are stored unchanged; others are compressed with gzip. The layer and the blob are synced before this
-    returns.
+    returns. If `chunks` are the content of `source`, they are neither hashed nor stored a second time.
     """
-    magic = read_magic(chunks)
-    media_type = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(magic))
-    writer = BlobWriter(blob)
-    digest = hashlib.sha256()
-    raw = _tee(chunks, writer.write)
-    if media_type:
-        plain = decompress(magic, raw)
-        writer.write(magic)
-    else:
-        compress = _gzip_writer(writer)
-        plain = _tee(decompress(magic, chunks), compress)
-    unpacked = unpack_tar_as_layer(_tee(plain, digest.update), directory, options, layer_format)
-    if media_type:
-        deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
-    else:
-        compress(b"")
-    blob_digest = writer.finish()
-    return UnpackedLayer(
-        "sha256:" + digest.hexdigest(),
-        blob_digest,
-        media_type or GZIP_LAYER,
-        writer.size,
-        unpacked.size,
-        unpacked.entries,
-    )
+    compression, chunks = _peek_compression(chunks)
+    stored = StreamDigest()
+    with ExitStack() as stack:
+        if compression not in _MEDIA_TYPES:
+            compress = stack.enter_context(_write_gzip_blob(blob, stored))
+            plain = tee(_decompress_all(chunks), compress)
+        elif source:
+            os.link(source["path"], blob)
+            plain = _decompress_all(chunks)
+        else:
+            write = stack.enter_context(write_blob(blob, stored))
+            plain = _decompress_all(tee(chunks, write))
+
+        if source and not compression:
+            diff_id = source["digest"]
+            unpacked = unpack_tar_as_layer(plain, directory, options, layer_format)
+        else:
+            diff_id, unpacked = _unpack_and_hash(plain, directory, options, layer_format)
+
+    digest = source["digest"] if source and compression in _MEDIA_TYPES else stored.digest
+    media_type = _MEDIA_TYPES.get(compression, GZIP_LAYER)
+    return UnpackedLayer(diff_id, digest, media_type, blob.stat().st_size, unpacked.size, unpacked.entries)
 
 
 def unpack_layer(
     chunks: Iterator[bytes], directory: Path, options: TarExtractOptions, layer_format: str
 ) -> UnpackedLayer:
     """Unpack a layer whose blob is stored by the caller."""
-    magic = read_magic(chunks)
-    counter = _DigestCounter()
-    counter.write(magic)
-    raw = _tee(chunks, counter.write)
-    digest = hashlib.sha256()
-    unpacked = unpack_tar_as_layer(_tee(decompress(magic, raw), digest.update), directory, options, layer_format)
-    deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
-    kind = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(magic), PLAIN_LAYER)
-    diff_id = "sha256:" + digest.hexdigest()
-    return UnpackedLayer(diff_id, counter.digest, kind, counter.size, unpacked.size, unpacked.entries)
+    compression, chunks = _peek_compression(chunks)
+    stored = StreamDigest()
+    with run_in_background(stored.update) as hash_chunk:
+        plain = _decompress_all(tee(chunks, hash_chunk))
+        diff_id, unpacked = _unpack_and_hash(plain, directory, options, layer_format)
+    media_type = _MEDIA_TYPES.get(compression, PLAIN_LAYER)
+    return UnpackedLayer(diff_id, stored.digest, media_type, stored.size, unpacked.size, unpacked.entries)
 
 
 def pack_layer(plain: Iterator[bytes], blob: Path) -> tuple[str, str, int]:
     """Compress a tar into the new gzip file `blob` and sync it. Return (diff id, digest, blob size)."""
-    from concurrent.futures import Future, ThreadPoolExecutor
-
-    writer, digest = BlobWriter(blob), hashlib.sha256()
-    compress = _gzip_writer(writer)
-
-    def store(chunk: bytes) -> None:
-        digest.update(chunk)
-        compress(chunk)
-
-    # Hashing and compression release the GIL, so they overlap with reading the next files.
-    with ThreadPoolExecutor(1) as thread:
-        pending: deque[Future[None]] = deque()
+    content = StreamDigest()
+    stored = StreamDigest()
+    with _write_gzip_blob(blob, stored) as write, run_in_background(content.update) as hash_chunk:
         for chunk in plain:
-            pending.append(thread.submit(store, chunk))
-            if len(pending) > _MAX_PENDING_CHUNKS:
-                pending.popleft().result()
-        for future in pending:
-            future.result()
-    compress(b"")
-    blob_digest = writer.finish()
-    return "sha256:" + digest.hexdigest(), blob_digest, writer.size
+            hash_chunk(chunk)
+            write(chunk)
+    return content.digest, stored.digest, stored.size
 
 
-class _DigestCounter:
-    def __init__(self) -> None:
-        self._hash = hashlib.sha256()
-        self.size = 0
+def _unpack_and_hash(
+    plain: Iterator[bytes], directory: Path, options: TarExtractOptions, layer_format: str
+) -> tuple[str, TarExtractor | InodeTree]:
+    content = StreamDigest()
+    with run_in_background(content.update) as hash_chunk:
+        unpacked = unpack_tar_as_layer(tee(plain, hash_chunk), directory, options, layer_format)
+    return content.digest, unpacked
 
-    def write(self, data: bytes) -> None:
-        self._hash.update(data)
-        self.size += len(data)
 
-    @property
-    def digest(self) -> str:
-        return "sha256:" + self._hash.hexdigest()
+@contextmanager
+def _write_gzip_blob(blob: Path, stored: StreamDigest) -> Iterator[ChunkSink]:
+    from worker.images.tar.gzip_writer import GzipWriter  # most jobs do not need its codec
+
+    with write_blob(blob, stored) as write:
+        gzip = GzipWriter(write)
+        with run_in_background(gzip.write) as compress:
+            yield compress
+        gzip.finish()
+
+
+def _peek_compression(chunks: Iterator[bytes]) -> tuple[str, Iterator[bytes]]:
+    """Return the name of the stream's compression, and the whole stream."""
+    magic = read_magic(chunks)
+    return detect_compression(magic), chain([magic], chunks)
+
+
+def _decompress_all(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Decompress the stream and consume whatever follows it, which is part of the blob."""
+    yield from decompress(read_magic(chunks), chunks)
+    deque(chunks, maxlen=0)
 
 
 def read_growing_file(path: Path, sizes_fd: int) -> Iterator[bytes]:
@@ -213,23 +197,3 @@ def read_magic(chunks: Iterator[bytes]) -> bytes:
     while len(magic) < _MAGIC_LENGTH and (chunk := next(chunks, b"")):
         magic += chunk
     return magic
-
-
-def _tee(chunks: Iterator[bytes], sink: Callable[[bytes], Any]) -> Iterator[bytes]:
-    for chunk in chunks:
-        sink(chunk)
-        yield chunk
-
-
-def _gzip_writer(writer: BlobWriter) -> Callable[[bytes], None]:
-    """Return a function that compresses its input into `writer`. Passing b"" finishes the stream."""
-    from isal import isal_zlib
-
-    codec = isal_zlib.compressobj(1, isal_zlib.DEFLATED, 16 + zlib.MAX_WBITS)
-
-    def write(data: bytes) -> None:
-        packed = codec.compress(data) if data else codec.flush()
-        if packed:
-            writer.write(packed)
-
-    return write

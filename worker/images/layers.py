@@ -18,7 +18,7 @@ import msgspec
 from common.errors import InvalidArgument
 from common.fs.durable import fsync_directory, write_file_atomically
 from worker.images.erofs import FORMAT_FILES
-from worker.images.job_types import CommitLayerJob, ExtractLayerJob, LayerDestination, LayerJob
+from worker.images.job_types import CommitLayerJob, ExtractLayerJob, HashedFile, LayerDestination, LayerJob
 from worker.images.jobs import JobInput, run_subprocess_job
 from worker.images.layer_io import GZIP_LAYER
 from worker.images.layout import ImageStorageLayout, remove_tree, translate_disk_full
@@ -89,16 +89,28 @@ class LayerStore:
         """Return the directory with the layer's files. For an EROFS layer, it is populated only while mounted."""
         return self._layout.diff_dir(chain)
 
-    async def create_from_tar(self, pins: GcPinSet, parent: str, source: JobInput, *, diff_id: str = "") -> Layer:
+    async def create_from_tar(self, pins: GcPinSet, parent: str, source: AsyncIterator[bytes]) -> Layer:
         """Create a layer from `source` (a tar, optionally compressed) on top of the chain `parent`, which `pins` must pin.
 
-        The new layer is pinned too. Raises InvalidArgument if it does not match `diff_id`.
+        The new layer is pinned too.
         """
 
         def make_job(destination: LayerDestination) -> LayerJob:
-            return ExtractLayerJob(do="layer", max_bytes=self._layout.free_bytes(), **destination)
+            return ExtractLayerJob(do="layer", max_bytes=self._layout.free_bytes(), source=None, **destination)
 
-        return await self._create_with_job(pins, make_job, parent, source, diff_id)
+        return await self._create_with_job(pins, make_job, parent, source, "")
+
+    async def create_from_file(self, pins: GcPinSet, parent: str, file: Path, *, digest: str, diff_id: str) -> Layer:
+        """Like `create_from_tar`, for a synced file whose `digest` was computed while it was written. The file may become the blob.
+
+        Raises InvalidArgument if the layer does not match `diff_id`.
+        """
+
+        def make_job(destination: LayerDestination) -> LayerJob:
+            source = HashedFile(path=str(file), digest=digest)
+            return ExtractLayerJob(do="layer", max_bytes=self._layout.free_bytes(), source=source, **destination)
+
+        return await self._create_with_job(pins, make_job, parent, file, diff_id)
 
     async def commit(self, hold: GcPinSet, parent: str, upper: Path) -> Layer:
         """Create a layer from an overlay's upper directory."""
@@ -119,7 +131,7 @@ class LayerStore:
 
         def make_job(destination: LayerDestination) -> LayerJob:
             destination["blob"] = str(blob)
-            return ExtractLayerJob(do="pulled", max_bytes=self._layout.free_bytes(), **destination)
+            return ExtractLayerJob(do="pulled", max_bytes=self._layout.free_bytes(), source=None, **destination)
 
         return await self._create_with_job(pins, make_job, parent, sizes, diff_id, digest=digest)
 
@@ -195,6 +207,7 @@ class LayerStore:
 
     def _write_blob_and_record(self, temp_dir: Path, layer: Layer, blob: Path) -> None:
         os.rename(blob, self._layout.blob_path(layer.digest))
+        (temp_dir / "blob").unlink(missing_ok=True)  # renaming does nothing if both are links to one file
         fsync_directory(self._layout.blobs)
         write_file_atomically(temp_dir / "layer.json", msgspec.json.encode(layer))
 

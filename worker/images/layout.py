@@ -113,7 +113,8 @@ def translate_disk_full(subject: str) -> Iterator[None]:
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise NoSpace(
-                f"no space left on device for {subject}: remove unused data with `shoal system prune` ({FREE_SPACE_HINT})"
+                f"no space left on device for {subject}: `shoal status` names what fills the disk, and `shoal system prune` "
+                f"removes unused data ({FREE_SPACE_HINT})"
             ) from None
         raise
 

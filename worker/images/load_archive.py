@@ -139,11 +139,12 @@ class ImageLoader:
             if chain in self._components.layers:
                 layers.append(self._components.layers.get(chain))
                 continue
-            file, _ = archive.member(name)
+            file, digest = archive.member(name)
             size = file.stat().st_size
             yield ImageLoadProgress(diff_id, 0, size)
             parent = layers[-1].chain if layers else ""
-            layers.append(await self._components.layers.create_from_tar(pins, parent, file, diff_id=diff_id))
+            layer = await self._components.layers.create_from_file(pins, parent, file, digest=digest, diff_id=diff_id)
+            layers.append(layer)
             yield ImageLoadProgress(diff_id, size, size)
 
 

@@ -23,12 +23,13 @@ from worker.host.userns import UserNamespace
 from worker.images.catalog import StoredImage
 from worker.images.erofs_mounts import ErofsMounts
 from worker.images.layers import LayerStore
-from worker.images.layout import ImageStorageLayout, remove_tree, translate_disk_full
+from worker.images.layout import ImageStorageLayout, remove_tree, remove_tree_for_reuse, translate_disk_full
 from worker.images.overlay import LayerMounter, mounts_below
 
 INIT_LINK = "init"
 _RECORD_FILE = "rootfs.json"
 _MOUNT_ID_FILE = "mount-id"  # cAdvisor needs this file to name containers
+_MAX_PATHS_PER_REMOVAL = 1000  # they must fit on a command line
 
 
 class RootfsRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -94,15 +95,24 @@ class RootfsManager:
             raise NotFound(f"root file system of container {container} not found", ("container", container)) from None
 
     def upper_dir(self, container: str) -> Path:
-        return (self._container_dir(container) / "upper").resolve()
+        return self.upper_link(container).resolve()
+
+    def upper_link(self, container: str) -> Path:
+        """Return the symlink to `upper_dir`, without accessing the disk."""
+        return self._container_dir(container) / "upper"
+
+    def diff_dir(self, container: str) -> Path:
+        """Return the directory of the container's own files, without accessing the disk."""
+        return self._container_dir(container) / "diff"
 
     def overlay_dirs(self, container: str) -> dict[str, str]:
         """Return the overlay's directories. MergedDir has content only while mounted."""
         directory, chains = self._container_dir(container), reversed(self.get_record(container).chains)
+        upper = "diff" if os.path.islink(f"{directory}/upper") else "upper"  # a directory in old containers
         return {
             "LowerDir": ":".join(str(self._layers.diff_dir(chain)) for chain in chains),
             "MergedDir": str(directory / "merged"),
-            "UpperDir": str(self.upper_dir(container)),
+            "UpperDir": f"{directory}/{upper}",
             "WorkDir": str(directory / "work"),
         }
 
@@ -151,6 +161,14 @@ class RootfsManager:
             if old and (old.chains, old.image) == (new.chains, new.image) and not self._is_mounted(other):
                 with translate_disk_full("the container's files"):
                     await asyncio.to_thread(_move_upper_dir, self.upper_dir(other), self.upper_dir(container))
+
+    async def clear_writable_layer(self, container: str) -> None:
+        """Delete a stopped container's own files. This needs no free space."""
+        async with self._locks[container]:
+            if container in self._records and not self._is_mounted(container):
+                entries = await asyncio.to_thread(lambda: [*self.upper_dir(container).iterdir()])
+                for start in range(0, len(entries), _MAX_PATHS_PER_REMOVAL):
+                    await remove_tree_for_reuse(*entries[start : start + _MAX_PATHS_PER_REMOVAL])
 
     async def mount(self, container: str) -> Path:
         record = self.get_record(container)

@@ -6,11 +6,12 @@ This module only wires the components together and publishes events. Pulling and
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from common.errors import NotFound
 from common.ids import random_hex_id
 from common.model.container import ContainerConfig
 from common.settings import DaemonSettings
@@ -141,10 +142,21 @@ class LocalImageStore:
         return self.components.roots.overlay_dirs(container_id)
 
     async def container_sizes(self, container_id: str) -> tuple[int, int]:
-        """Return the sizes in bytes of the writable layer and of the whole root file system."""
-        record = self.components.roots.get_record(container_id)
-        rw_size = await asyncio.to_thread(diff.disk_usage, self.components.roots.upper_dir(container_id))
-        return rw_size, rw_size + sum(self.components.layers.get(chain).size for chain in record.chains)
+        """Return the sizes in bytes of the writable layer and of the whole root file system. Raises NotFound."""
+        self.components.roots.get_record(container_id)
+        return (await self.measure_containers([container_id]))[container_id]
+
+    async def measure_containers(self, container_ids: Collection[str]) -> dict[str, tuple[int, int]]:
+        """Return the `container_sizes` of those containers that have a root file system."""
+        roots = self.components.roots
+        image_sizes = {}
+        for container_id in container_ids:
+            with suppress(NotFound):
+                chains = roots.get_record(container_id).chains
+                image_sizes[container_id] = sum(self.components.layers.get(chain).size for chain in chains)
+
+        sizes = await asyncio.to_thread(diff.measure_directories, {key: roots.upper_link(key) for key in image_sizes})
+        return {key: (size, size + image_sizes[key]) for key, size in sizes.items()}
 
     async def commit(
         self, container_id: str, config: ContainerConfig, *, tag: str = "", comment: str = "", author: str = ""

@@ -30,7 +30,7 @@ from common.specs.subnet_warnings import describe_overlap
 from common.text.addresses import join_host_port
 from common.version import VERSION
 from worker.host import host
-from worker.membership import addresses, certificates
+from worker.membership import addresses, certificates, encryption
 from worker.membership.address_check import list_host_addresses, with_advertise_address
 from worker.membership.addresses import NodeAddresses
 from worker.membership.manager_api import LocalManagerClient
@@ -83,6 +83,8 @@ class SwarmLifecycle:
             *(str(options.get(name) or "") for name in ("ListenAddr", "AdvertiseAddr", "DataPathAddr"))
         )
         await self._require_port_free(addrs)
+        if await asyncio.to_thread(encryption.should_turn_encryption_on, self._settings, addrs, options):
+            options = {**options, encryption.ENCRYPTION_FIELD: True}
         await self._wait_for_standalone_cluster()
         await self._claim_configured_store()
         key, csr = await asyncio.to_thread(generate_key_and_csr)
@@ -155,6 +157,7 @@ class SwarmLifecycle:
         advertise: str,
         data_path: str,
         availability: str,
+        tests_links: bool = True,
     ) -> list[str]:
         """Join a cluster, and return a warning for each of this host's routes that overlaps an overlay network."""
         if self._settings.dev:
@@ -177,6 +180,8 @@ class SwarmLifecycle:
         if conflict and self._membership.runs_manager:
             raise Unavailable(f"this node joined as a manager, but the manager cannot start yet: {conflict}")
         await self._wait_for_join()
+        if response.is_encrypted and tests_links:
+            await encryption.check_encrypted_links(self._manager, joined.node_id)
         return await asyncio.to_thread(_find_route_overlaps, response.overlay_subnets)
 
     async def _reconnect(self, remotes: Sequence[str], listen: str, advertise: str, data_path: str) -> None:
@@ -240,6 +245,7 @@ class SwarmLifecycle:
             availability=availability,
             features=FEATURES_FOR_0_8_MANAGERS,
             version=VERSION,
+            encryption_error=await asyncio.to_thread(encryption.find_encryption_error, self._settings),
         )
         try:
             return await certificates.join_cluster(remotes, token, replace(request, wants_store_check=True), key, addrs)

@@ -16,7 +16,7 @@ from aiohttp import web
 
 from common.aio.timeouts import wait_event
 from common.api import http
-from common.api.unauthenticated import close_if_unauthenticated, serve_tls
+from common.api.unauthenticated import serve_tls
 from common.auth import grants
 from common.errors import Forbidden, Unauthorized
 from common.identity.tls import NodeTlsContexts, PeerIdentity, peer_from_request
@@ -116,10 +116,9 @@ class PeerServer:
     ) -> AsyncIterator[int]:
         """Listen during the block and yield the actual port, which differs if the configured one is in use. Raises OSError."""
         app = http.create_http_application()
-        app.middlewares.insert(0, close_if_unauthenticated)
         for route in routes:
             app.router.add_route(route.method, route.path, partial(self._serve_route, cluster_id, route.handler))
-        runner = http.create_http_runner(app, shutdown_timeout=0.5, handler_cancellation=True)
+        runner = http.create_http_runner(app, shutdown_timeout=0.5, handler_cancellation=True, auto_decompress=False)
         await runner.setup()
         try:
             listener = _bind_socket(host, self._port)

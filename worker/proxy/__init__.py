@@ -8,12 +8,17 @@ Hot updates. Task, route and certificate changes go through HAProxy's runtime AP
 so the configuration includes spare ones for routes without custom settings. A fingerprint covers the parts of the configuration that
 cannot change at run time.
 
+Listed hostnames. The names from a route's `hostnames_from` are aliases of its hostname, and never cause a reload
+(worker/proxy/listed_hostnames.py).
+
 Reloads. If the fingerprint changes or a hot update fails, a new process starts while the old one keeps serving. The daemon owns the
 listening sockets and passes them to each process, so no connection is refused. The old process then drains, and forwards any further
 requests to the new process.
 
 Failures. If HAProxy rejects a route's raw configuration lines, only those lines are dropped. A route that fails for any other reason
 is disabled (worker/proxy/isolation.py). Both are reported in the node description, and the other routes continue.
+
+Capacity. It follows from the node's memory and descriptors, and no route can use all of it (worker/proxy/capacity.py).
 
 Daemon restarts. HAProxy outlives the daemon. The next daemon adopts the process and recovers its sockets and server state. Routes and
 certificates stay unchanged until a manager responds.

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from common.model import WebRoute
 from common.specs.route_checks import MAX_ROUTE_TIMEOUT
-from worker.proxy import access_rules, quoting
+from worker.proxy import access_rules, capacity, quoting
 from worker.proxy.cors import cors_header_rules, cors_preflight_rules
 from worker.proxy.frontends import HTTPS_ORIGIN
 from worker.proxy.layout import HELD_BACKENDS_FILE, PAGES_DIR, PREFERRED_SERVERS_MAP, STREAMS_TABLE
@@ -51,6 +51,7 @@ def render_http_backend(
             *cors_header_rules(route),
             *access_rules.client_rules(plan, route),
             *cors_preflight_rules(route),
+            *capacity.http_share_rules(site.name),
             *access_rules.request_rules(plan, route),
             *_hold_rules(site),
             *_rewrite_rules(route),
@@ -72,6 +73,7 @@ def render_passthrough_backend(
             f"backend {site.name}",
             "  mode tcp",
             *access_rules.network_rules(site.route, "tcp-request content reject"),
+            *capacity.tcp_share_rules(site.name),
             *_server_lines(plan, site, servers),
             *(f"  {line}" for line in site.route.haproxy_config),
         )

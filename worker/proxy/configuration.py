@@ -33,6 +33,7 @@ from worker.proxy.layout import (
     CONFIG_FILE,
     CRT_LIST_FILE,
     LATENCY_BUCKETS_MAP,
+    LISTING_ROUTES_MAP,
     LUA_SCRIPT,
     PAGES_DIR,
     PASSTHROUGH_MAP,
@@ -92,11 +93,17 @@ def render_haproxy_maps(plan: ProxyConfigPlan) -> dict[str, bytes]:
     maps = {
         ROUTES_MAP: _join_lines(f"{key} {target}" for key, target in _route_map(plan).items()),
         CRT_LIST_FILE: _join_lines(_crt_list_line(plan, host) for host in hosts),
+        LISTING_ROUTES_MAP: _join_lines(_listing_route_lines(plan)),
     }
     if plan.settings.thumbprint:  # HAProxy loads a map only if a rule references it
         maps[ACME_HOSTS_MAP] = _join_lines(f"{host} yes" for host in _challenge_hostnames(plan))
     backends = msgspec.json.encode({site.route.host_path: site.name for site in plan.sites})
     return {name: text.encode() for name, text in maps.items()} | {BACKENDS_FILE: backends}
+
+
+def _listing_route_lines(plan: ProxyConfigPlan) -> Iterator[str]:
+    for site in plan.http_sites:
+        yield from (f"{pool.service_id} {pool.route.host}" for pool in site.pools if pool.route.hostnames_from)
 
 
 def _challenge_hostnames(plan: ProxyConfigPlan) -> Iterable[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from common.api.unauthenticated import ACCEPT_BATCH
 from worker.proxy.layout import DASHBOARD_SOCKET
 from worker.proxy.process import HAProxyProcesses
 
@@ -24,7 +25,8 @@ class DashboardSocket:
         """Listen, unless the socket is open already. Raises OSError."""
         if self._server is None:
             sock = self._processes.listen_in_chroot(DASHBOARD_SOCKET)
-            self._server = await asyncio.start_unix_server(self._on_connection, sock=sock, backlog=_BACKLOG)
+            self._server = await asyncio.start_unix_server(self._on_connection, sock=sock, backlog=ACCEPT_BATCH)
+            sock.listen(_BACKLOG)  # asyncio has one setting for both the batch and the kernel's queue
 
     def close(self) -> None:
         if self._server is not None:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.web.service_routes import CLUSTER_PROBE_PATH, PROBE_SCHEME_HEADER
-from worker.proxy import log_records, quoting, response_filter
+from worker.proxy import capacity, forwarded, log_records, quoting, response_filter
 from worker.proxy.health import NodeHealth
 from worker.proxy.history import latency
 from worker.proxy.layout import (
@@ -21,6 +21,9 @@ from worker.proxy.layout import (
     DASHBOARD_SOCKET,
     HEALTH_KEY,
     HEALTH_MAP,
+    LISTED_CRT_LIST_FILE,
+    LISTED_HOSTS_MAP,
+    LISTING_ROUTES_MAP,
     PASSTHROUGH_MAP,
     PROBE_SOCKET,
     ROUTES_MAP,
@@ -36,15 +39,10 @@ REDIRECT_TO_HTTPS = "https://"  # the value in ROUTES_MAP that redirects to the 
 TLS_TERMINATION_BACKEND = ".inner"
 DASHBOARD_BACKEND = ".dashboard"
 HTTPS_ORIGIN = "https://%[var(txn.host)]%[var(txn.https_port)]"  # of the current request
-_TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE}"
-_FORWARDED_HEADERS = {
-    "X-Forwarded-For": "src",
-    "X-Real-IP": "src",
-    "X-Forwarded-Proto": "var(txn.scheme)",
-    "X-Forwarded-Host": "req.hdr(host)",
-}
+_TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE} crt-list {LISTED_CRT_LIST_FILE}"
 _SET_HOST_RULE = "http-request set-var(txn.host) req.hdr(host),field(1,:),lower,rtrim(.)"
 _TO_WILDCARD = "regsub(^[^.]+,*)"  # converts shop.example.com to *.example.com
+_TO_LISTING_HOST = f"map_str({LISTED_HOSTS_MAP}),map_str({LISTING_ROUTES_MAP})"  # converts a listed name to its route's
 _PROXY_HEADER_PREFIXES = "50524f5859 0d0a0d0a00"  # the first five bytes of versions 1 and 2
 _URI_NORMALIZERS = (
     *("fragment-strip", "percent-to-uppercase", "path-merge-slashes"),
@@ -139,8 +137,11 @@ def _http_frontend(plan: ProxyConfigPlan, *, inner: bool) -> str:
             "  tcp-request connection expect-proxy layer4 unless { src -m found }",
             *_proxy_protocol_rules(plan),
             *response_filter.frontend_rules(plan),
+            *forwarded.restore_peer_rules(plan),
             *_handoff_rules(),
-            *_client_identity_rules(plan),
+            *capacity.count_free_rules("http-request", has_sni_frontend=inner),
+            capacity.keep_alive_rule(),
+            *forwarded.client_identity_rules(plan),
             *_redirect_port_rules(plan),
             f"  {_SET_HOST_RULE}",
             *log_records.haproxy_log_directives(all_requests=plan.access_log),
@@ -245,36 +246,6 @@ def _health_backend() -> str:
     )
 
 
-def _client_identity_rules(plan: ProxyConfigPlan) -> Iterator[str]:
-    """Yield rules that report the client's IP, scheme, host and port. X-Forwarded-* counts only from up to four trusted proxies."""
-    yield "  http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
-    strip_rule = "  http-request del-header X-Forwarded- -m beg"
-    port_rule = f"  http-request add-header X-Forwarded-Port %[ssl_fc,iif({HTTPS_PORT},{HTTP_PORT})]"
-    # The Host header has the port that the client used, which a router may have translated since.
-    has_port = "{ req.hdr(host) -m sub : } { req.hdr(host) -m reg ^[^:]+:[0-9]{1,5}$ }"
-    explicit_port_rule = f"  http-request set-header X-Forwarded-Port %[req.hdr(host),field(2,:)] if {has_port}"
-    if not plan.settings.trusted:
-        yield from (log_records.REMEMBER_VISITOR_RULE, strip_rule, port_rule, explicit_port_rule)
-    else:
-        yield f"  acl trusted src -f {TRUSTED_PROXIES_FILE}"
-        yield f"{strip_rule} if !trusted"
-        yield "  http-request set-var(txn.scheme) str(https) if trusted { req.hdr(x-forwarded-proto) -m str -i https }"
-        yield "  acl port_reported req.hdr(x-forwarded-port) -m found"
-        yield f"{explicit_port_rule} !port_reported"
-        yield f"  http-request add-header X-Forwarded-Port {HTTPS_PORT} if !port_reported {{ var(txn.scheme) -m str https }}"
-        yield f"{port_rule} if !port_reported"
-        for hop in range(1, 5):
-            yield f"  http-request set-src req.hdr_ip(x-forwarded-for,-{hop}) if trusted"
-    for name, value in _FORWARDED_HEADERS.items():
-        if name == "X-Forwarded-Host" and plan.settings.trusted:  # by now, only a trusted proxy's header remains
-            yield f"  http-request add-header {name} %[{value}] unless {{ req.hdr(x-forwarded-host) -m found }}"
-            continue
-        is_stripped = name.startswith("X-Forwarded-") and not plan.settings.trusted  # adding is faster than replacing
-        yield f"  http-request {'add' if is_stripped else 'set'}-header {name} %[{value}]"
-    yield "  http-request del-header Forwarded"
-    yield "  http-request del-header Proxy"
-
-
 def _redirect_port_rules(plan: ProxyConfigPlan) -> Iterator[str]:
     """Yield rules that set the port suffixes for redirects, if the proxy listens on other ports than 80 and 443.
 
@@ -298,10 +269,9 @@ def _challenge_rules(plan: ProxyConfigPlan) -> Iterator[str]:
         body = quoting.quote_haproxy_word(
             f"%[path,field(-1,/)].{quoting.sanitize_name(plan.settings.thumbprint).replace('.', '_')}"
         )
-        condition = (
-            f"{{ path -m reg ^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$ }} "
-            f"{{ var(txn.host),map_str({ACME_HOSTS_MAP}) -m found }}"
-        )
+        yield f"  acl certified var(txn.host),map_str({ACME_HOSTS_MAP}) -m found"
+        yield f"  acl certified var(txn.host),map_str({LISTED_HOSTS_MAP}) -m found"
+        condition = "{ path -m reg ^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$ } certified"
         yield f"  http-request return status 200 content-type text/plain lf-string {body} if {condition}"
 
 
@@ -322,7 +292,8 @@ def _routing_rules() -> Iterator[str]:
     yield "  http-request set-var(txn.path) path"
     yield f"  http-request set-pathq %[var(txn.asked)] {if_unnormalized}"
     yield f"  http-request set-var(txn.to) var(txn.host),{lookup}"
-    yield f"  http-request set-var(txn.to) var(txn.host),{_TO_WILDCARD},{lookup} unless {{ var(txn.to) -m found }}"
+    for fallback in (_TO_WILDCARD, _TO_LISTING_HOST):
+        yield f"  http-request set-var(txn.to) var(txn.host),{fallback},{lookup} unless {{ var(txn.to) -m found }}"
     yield "  use_backend %[var(txn.to)]"
     yield "  default_backend .elsewhere"
 

@@ -157,6 +157,7 @@ def disable_route(route: WebRoute) -> WebRoute:
         exact=route.exact,
         string_prefix=route.string_prefix,
         redirect_from=route.redirect_from,
+        hostnames_from=route.hostnames_from,
         tls=TLS_OFF if route.tls == TLS_PASSTHROUGH else route.tls,
         maintenance=True,
     )

@@ -25,6 +25,8 @@ from worker.proxy.configuration import (
 from worker.proxy.history.counters import RouteRequestCounters
 from worker.proxy.hot_update import apply_hot_update
 from worker.proxy.layout import CONFIG_FILE, DISABLED_ROUTES_FILE, RAW_ERRORS_FILE, certificate_path
+from worker.proxy.listed_hostnames import ListedHostnameLoader
+from worker.proxy.load import ProxyLoadMonitor
 from worker.proxy.log_records import LOG_FD_VARIABLE
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, tls_hostnames
 from worker.proxy.process import HAProxyProcesses
@@ -50,6 +52,7 @@ class ProxyConfigLoader:
         access_log: AccessLog,
         counters: RouteRequestCounters,
         streams: ProxyStreams,
+        load_monitor: ProxyLoadMonitor,
     ) -> None:
         self._processes = processes
         self._sockets = sockets
@@ -57,7 +60,10 @@ class ProxyConfigLoader:
         self._access_log = access_log
         self._counters = counters
         self._streams = streams
+        self._load_monitor = load_monitor
+        self.listed_hostnames = ListedHostnameLoader(processes)
         self.haproxy_version: HAProxyVersion | None = None  # None until `check_version` has succeeded
+        self.is_reloading = False
         self._passed_generation = 0  # generation of the sockets passed to the active process
         self.clear()
 
@@ -67,6 +73,7 @@ class ProxyConfigLoader:
         self._plan_errors: dict[str, str] = {}  # by route; found before HAProxy reads the configuration
         self._disabled_routes: dict[str, str] = {}  # the error of each route that HAProxy rejected
         self.raw_config_errors: dict[str, str] = {}
+        self.listed_hostnames.clear()
 
     def adopt(self) -> None:
         """Read the errors that a previous daemon saved for the active process."""
@@ -99,7 +106,8 @@ class ProxyConfigLoader:
         self, plan: ProxyConfigPlan, inputs: ProxyInputs, servers: ServerSlots, *, has_current_servers: bool
     ) -> None:
         """Apply routes and certificates. A hot update requires that the active process has the current servers and sockets."""
-        in_sync = has_current_servers and self._passed_generation == self._sockets.generation
+        has_current_sockets = self._passed_generation == self._sockets.generation
+        in_sync = has_current_servers and has_current_sockets and not self.listed_hostnames.needs_reload
         if in_sync and (plan, inputs.certificates) == self._applied:
             return
         usable, version_errors = isolation.disable_unsupported_routes(plan, plan.haproxy_version)
@@ -109,7 +117,11 @@ class ProxyConfigLoader:
         self._set_plan_errors(dict(isolation.find_unusable_files(plan)) | certificate_errors | version_errors | errors)
         pems = {name: pems[name] for name in usable.certified_hostnames}
         if not (in_sync and await self._try_hot_update(usable, pems)):
-            await self._reload(usable, servers, {certificate_path(name): pem for name, pem in pems.items()})
+            self.is_reloading = True
+            try:
+                await self._reload(usable, servers, {certificate_path(name): pem for name, pem in pems.items()})
+            finally:
+                self.is_reloading = False
         self._active_certificates = pems
         self._applied = None if usable.uncertified else (plan, inputs.certificates)  # None schedules a retry
 
@@ -157,6 +169,7 @@ class ProxyConfigLoader:
         disabled: dict[str, str] = {}
         fingerprint, generation = config_fingerprint(plan), self._sockets.generation
         before = {name: self._processes.read_file(name) for name in (*render_haproxy_files(plan, servers), *pems)}
+        self.listed_hostnames.write_files()
         while True:
             files = render_haproxy_files(plan, servers)
             self._processes.write_files({**files, **pems})
@@ -185,15 +198,18 @@ class ProxyConfigLoader:
                 DISABLED_ROUTES_FILE: msgspec.json.encode(disabled),
             }
         )
+        self.listed_hostnames.mark_in_sync()
         self._passed_generation, self.raw_config_errors, self._disabled_routes = generation, raw_errors, disabled
 
     async def _start_process(self) -> None:
         with self._access_log.open_pipe() as pipe:
             descriptors = {**self._sockets.fds_by_variable(), LOG_FD_VARIABLE: pipe}
             await self._processes.start_and_drain_previous(descriptors, self._read_outgoing_process)
+        self._load_monitor.poll_soon()
 
     async def _read_outgoing_process(self) -> None:
         await self._streams.save_before_handover()
+        await self._load_monitor.save_before_handover()
         await self._counters.checkpoint()
 
 

@@ -25,6 +25,7 @@ _FIELDS = (  # the Lua action `log_response` writes the same fields
 _ADDED_FIELD_DEFAULTS = ["--", "-", "0"]  # for a process that an earlier release started
 _RESPONSE_START = "headers"  # the state in the lines of `log_response`
 _ALREADY_LOGGED = "logged/"  # starts the state of a request for which the Lua script has written a line
+AT_SHARE_STATE = "share"  # recorded for a request that worker/proxy/capacity.py refuses
 _NO_SERVER = "<NOSRV>"
 _ABANDONED_STATES = ("CR", "CQ", "CC", "CH")
 # The node, the network or a removal ended the request, so it says nothing about the application.
@@ -39,6 +40,7 @@ _CAUSES = {  # by termination state (configuration manual, section 8.5)
     "RC": "the node has run out of sockets, ports or memory",
     "DH": "the task was removed before it responded",
     "KH": "the task was removed before it responded",
+    AT_SHARE_STATE: "the route has reached its share of the proxy's connections",
 }
 
 

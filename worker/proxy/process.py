@@ -24,20 +24,24 @@ from common.errors import Unavailable
 from common.fs.durable import ensure_private_dir
 from worker.host.host import memory_bytes
 from worker.host.replaced_code import list_replaced_code
-from worker.proxy.layout import CHROOT_DIR, CONFIG_FILE, INTERNAL_SOCKETS
+from worker.proxy.capacity import compute_capacity
+from worker.proxy.layout import CHROOT_DIR, CONFIG_FILE, INTERNAL_SOCKETS, LISTED_CRT_LIST_FILE
 from worker.proxy.runtime_api import RESPONSE_TIMEOUT, HAProxyClient
 from worker.proxy.version import PROGRAM
 from worker.runtime.process import on_process_exit
 from worker.runtime.syscalls import MNT_DETACH, MS_NODEV, MS_NOEXEC, MS_NOSUID, mount, unmount
 
 START_TIMEOUT = 120.0  # seconds; loading a thousand certificates is slow
+_START_TIME_PER_CERTIFICATE = 0.1  # seconds more for each listed hostname; a busy node needs 15 ms
 _POLL_INTERVAL = 0.005
 _PENDING_SOCKET = "next.sock"
+_STAGED_FILE = "next.file"
 _OUTPUT_BUFFER_SIZE = 1 << 20  # bytes
 HAPROXY_UID = 65534
 _BASE_DRAINING_LIMIT = 8  # the limit grows to one process per 128 MiB of RAM; each uses 10 MB
 _MEMORY_PER_DRAINING_PROCESS = 128 << 20
-_MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # spare descriptors are not used for connections
+_MEMORY_PER_CERTIFICATE = 25_000  # bytes, in each process
+_MIN_DRAINING_LIMIT = 2
 
 
 class HAProxyProcesses:
@@ -120,7 +124,12 @@ class HAProxyProcesses:
             path = self._directory / name
             if self.read_file(name) != data or not path.exists():
                 path.parent.mkdir(exist_ok=True, mode=0o700)
-                path.write_bytes(data)
+                staged = self._directory / _STAGED_FILE  # a killed daemon must not leave half a file
+                staged.write_bytes(data)
+                staged.replace(path)
+
+    def delete_file(self, name: str) -> None:
+        (self._directory / name).unlink(missing_ok=True)
 
     async def start_and_drain_previous(
         self, descriptors: Mapping[str, int], before_drain: Callable[[], Awaitable[None]]
@@ -138,7 +147,7 @@ class HAProxyProcesses:
             self._switch_internal_sockets()
         with closing(await _StartupOutput.capture(output_fd)) as output:
             try:
-                async with asyncio.timeout(START_TIMEOUT):
+                async with asyncio.timeout(START_TIMEOUT + self._count_listed() * _START_TIME_PER_CERTIFICATE):
                     await HAProxyClient(self._directory / _PENDING_SOCKET).get_pid(None)
             except (Unavailable, TimeoutError):
                 child.kill()
@@ -171,9 +180,13 @@ class HAProxyProcesses:
         if self.pid:
             self.draining.append(self.pid)
             _send_signal(self.pid, signal.SIGUSR1)
-        for pid in self.draining[: -max(_BASE_DRAINING_LIMIT, memory_bytes() // _MEMORY_PER_DRAINING_PROCESS)]:
+        for pid in self.draining[: -compute_draining_limit(memory_bytes(), self._count_listed())]:
             _send_signal(pid, signal.SIGTERM)
         self.pid = 0
+
+    def _count_listed(self) -> int:
+        """Return how many certificates of listed hostnames each process loads."""
+        return self.read_file(LISTED_CRT_LIST_FILE).count(b"\n")
 
     def drain_and_delete_files(self) -> None:
         """Stop the active process and delete HAProxy's directory."""
@@ -198,18 +211,14 @@ class HAProxyProcesses:
     def _spawn(self, descriptors: Mapping[str, int]) -> tuple[subprocess.Popen[bytes], int]:
         """Start HAProxy and return the process and the read end of its output pipe."""
         _, fd_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-        maxconn = (
-            _MAX_CONNECTIONS
-            if fd_limit == resource.RLIM_INFINITY
-            else max(100, min(_MAX_CONNECTIONS, (fd_limit - _SPARE_DESCRIPTORS) // 2))
-        )
+        capacity = compute_capacity(memory_bytes(), fd_limit)
         variables = {name: str(number) for name, number in descriptors.items()}
         read_fd, write_fd = os.pipe()
         try:
             child = subprocess.Popen(
                 [PROGRAM, "-db", "-f", str(self._directory / CONFIG_FILE)],
                 cwd=self._directory,
-                env={"PATH": os.environ.get("PATH", os.defpath), "CONNECTIONS": str(maxconn), **variables},
+                env={"PATH": os.environ.get("PATH", os.defpath), "CONNECTIONS": str(capacity), **variables},
                 pass_fds=[*descriptors.values()],
                 stdin=subprocess.DEVNULL,
                 stdout=write_fd,
@@ -234,6 +243,13 @@ class HAProxyProcesses:
         os.chown(path, user, user)
         sock.listen(64)
         return sock
+
+
+def compute_draining_limit(memory: int, certificates: int) -> int:
+    """Return how many processes can drain. Their copies of the listed hostnames' certificates get a quarter of the memory."""
+    limit = max(_BASE_DRAINING_LIMIT, memory // _MEMORY_PER_DRAINING_PROCESS)
+    affordable = memory // 4 // max(1, certificates * _MEMORY_PER_CERTIFICATE)
+    return max(_MIN_DRAINING_LIMIT, min(limit, affordable))
 
 
 def _send_signal(pid: int, signum: signal.Signals) -> None:

@@ -21,7 +21,7 @@ from common.aio.timeouts import wait_event
 from common.errors import Unavailable
 from common.limits import current_limits
 from common.model import NodeDescription
-from common.protocol.wire import Assignments, ServiceEndpoint, WebSettings
+from common.protocol.wire import Assignments, ServedHostname, ServiceEndpoint, WebSettings
 from worker.network.services.balance import IngressMesh
 from worker.network.services.proxy_sockets import HEALTH, ProxySockets
 from worker.proxy import isolation
@@ -33,6 +33,7 @@ from worker.proxy.health import ProxyHealth
 from worker.proxy.history.counters import RouteRequestCounters
 from worker.proxy.history.notable import NotableRequestLog
 from worker.proxy.layout import BACKENDS_FILE, DASHBOARD_HOSTNAME_FILE, NOTABLE_REQUESTS_FILE
+from worker.proxy.load import ProxyLoadMonitor
 from worker.proxy.loader import ProxyConfigLoader, log_new_route_errors
 from worker.proxy.log_records import RequestRecord
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only
@@ -49,6 +50,7 @@ PORT_RETRY_INTERVAL = 2.0  # seconds between attempts to bind ports that are in 
 _RETRY_DELAY = 10.0  # seconds before retrying if HAProxy failed or is not installed
 _RESTART_DELAY = 0.1  # seconds before replacing a process that died
 _UPDATE_TIMEOUT = 5.0  # seconds that a proxy update may delay stopping a task
+_RELOAD_UPDATE_INTERVAL = 1.0  # seconds between task updates during a reload, which can outlast a whole release
 _RENEWAL_CHECK_INTERVAL = 3600.0  # seconds between checks for certificates that expire or are not valid yet
 
 log = structlog.get_logger()
@@ -128,7 +130,10 @@ class WebProxy:
         self.counters = RouteRequestCounters(self.processes)
         self.notable_requests = NotableRequestLog(ca_dir / NOTABLE_REQUESTS_FILE)
         self._streams = ProxyStreams(self.processes)
-        self.loader = ProxyConfigLoader(self.processes, self._sockets, ca_dir, access_log, self.counters, self._streams)
+        self.load_monitor = ProxyLoadMonitor(self.processes)
+        self.loader = ProxyConfigLoader(
+            self.processes, self._sockets, ca_dir, access_log, self.counters, self._streams, self.load_monitor
+        )
         self.traffic = ProxyTraffic(self.processes)
         self.failures = RequestFailureMonitor(self.processes)
         self.task_responses = TaskResponseCounter(self.processes, self.failures)
@@ -139,6 +144,7 @@ class WebProxy:
         self._servers = ProxyServers(self.processes)
         self._backends = HAProxyBackendAllocator(self.processes.read_json_table(BACKENDS_FILE))
         self._assigned: tuple[list[ServiceEndpoint], ProxyInputs | None] | None = None
+        self._listed_hostnames: dict[str, ServedHostname] = {}
         self._site_errors: dict[str, str] = {}  # by route; found while computing sites and task weights
         self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
         self._desired_version = self._reconciled_version = 0  # reconciled includes failed attempts
@@ -153,6 +159,9 @@ class WebProxy:
             self.health.port = settings.health_port
             self._opens_health_port = settings.opens_health_port
             self._dashboard_hostname = settings.dashboard_hostname
+        if confirmed and assignments.hostnames is not self._listed_hostnames:
+            self._listed_hostnames = assignments.hostnames
+            self._changed.set()
         if assigned != self._assigned:
             self._assigned = assigned
             self._streams.set_endpoints(assigned[0])
@@ -166,14 +175,35 @@ class WebProxy:
         with suppress(TimeoutError):
             async with asyncio.timeout(_UPDATE_TIMEOUT):
                 while self._reconciled_version < version:
-                    await self._reconciled.wait()
+                    is_woken = await wait_event(_RELOAD_UPDATE_INTERVAL, self._reconciled)
+                    if not is_woken and self.loader.is_reloading:
+                        await self._send_tasks_directly(can_tasks_stop=False)
                 return
-        try:  # a reload is slow or the reconciler is restarting, so update the active process's tasks directly
-            if self._assigned and (desired := self._build_desired(*self._assigned)):
-                await self._servers.send_tasks(desired.tasks)
+        await self._send_tasks_directly(can_tasks_stop=True)
+        self._mark_reconciled(version)
+
+    async def _send_tasks_directly(self, *, can_tasks_stop: bool) -> None:
+        """Update the active process's tasks, because a reload is slow or the reconciler is restarting.
+
+        That process still has the removed routes, so their tasks keep serving until they can stop.
+        """
+        version = self.loader.haproxy_version
+        if not (self.processes.pid and version and self._assigned):
+            return
+
+        try:
+            if desired := self._build_desired(*self._assigned):
+                removed = await self._servers.send_tasks(
+                    desired.sites, desired.tasks, desired.held, desired.preferred, version
+                )
+                if can_tasks_stop:
+                    await self._servers.disable(removed)
+        except Unavailable as error:
+            log.warning("failed to update the proxy's tasks", error=error.message)
         except Exception:  # the caller is the manager session, which must outlive any proxy failure
             log.exception("failed to update the proxy's tasks")
-        self._mark_reconciled(version)
+        finally:
+            self._changed.set()  # the next process needs these tasks too
 
     def describe(self, node: NodeDescription) -> NodeDescription:
         return replace(
@@ -185,6 +215,7 @@ class WebProxy:
             raw_config_errors=isolation.truncate_errors(self.loader.raw_config_errors),
             route_errors=isolation.truncate_errors(self._site_errors | self.loader.route_errors),
             suspected_routes=self.failures.suspected_routes(),
+            routes_at_share=self.load_monitor.routes_at_share,
         )
 
     async def start_up(self) -> None:
@@ -192,6 +223,7 @@ class WebProxy:
         self.health.load()
         self._dashboard_hostname = self._dashboard_hostname or self._saved_dashboard_hostname.load()
         await self.notable_requests.load()
+        self.loader.listed_hostnames.adopt()
         try:
             await self.processes.adopt_running()
             if self.processes.pid:
@@ -199,6 +231,7 @@ class WebProxy:
                 self._servers.adopt()
                 self.loader.adopt()
                 await self.counters.adopt()
+                await self.load_monitor.adopt(has_dashboard=bool(self._dashboard_hostname))
         except Exception as error:  # noqa: BLE001 (the daemon must start, whatever state the proxy is in)
             log.warning("failed to adopt the running HAProxy, restarting it", error=str(error))
             self.processes.drain_active()
@@ -215,6 +248,7 @@ class WebProxy:
             group.create_task(run_with_restarts("web access log", read_log), name="web access log")
             group.create_task(run_with_restarts("web failures", self.failures.run), name="web failures")
             group.create_task(run_with_restarts("web counters", self.counters.run), name="web counters")
+            group.create_task(run_with_restarts("web load", self.load_monitor.run), name="web load")
             group.create_task(run_with_restarts("web requests", self.notable_requests.run), name="web requests")
 
     def _observe_request(self, record: RequestRecord) -> None:
@@ -301,6 +335,8 @@ class WebProxy:
                 update = self._servers.update(desired.sites, desired.tasks, desired.held, desired.preferred, version)
                 async with update as in_sync:
                     await self._sync_routes(desired, version, in_sync)
+                if desired.inputs and not await self.loader.listed_hostnames.apply_step(self._listed_hostnames):
+                    self._changed.set()
                 if (
                     self._sockets.conflicts
                     or self._sockets.missing_addresses
@@ -350,6 +386,7 @@ class WebProxy:
             return  # keep the existing configuration until a manager responds
         inputs = desired.inputs or ProxyInputs(settings=WebSettings(dashboard_hostname=desired.dashboard_hostname))
         plan = self._build_plan(desired, inputs, version)
+        await self.load_monitor.set_sites(desired.sites, has_dashboard=bool(desired.dashboard_hostname))
         await self.loader.apply(plan, inputs, self._servers.slots, has_current_servers=in_sync)
 
     def _build_plan(self, desired: DesiredProxyState, inputs: ProxyInputs, version: HAProxyVersion) -> ProxyConfigPlan:

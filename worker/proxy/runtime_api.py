@@ -24,6 +24,10 @@ _SUCCESS_MESSAGES = (
 _MAINTENANCE = 1  # srv_admin_state flag for servers disabled through this API
 
 
+class CertificateRejected(Unavailable):
+    """HAProxy has responded, but has not loaded the certificate."""
+
+
 class HAProxyClient:
     """Sends commands to the runtime API at `path`. Methods raise Unavailable if HAProxy does not respond as expected."""
 
@@ -44,11 +48,14 @@ class HAProxyClient:
 
     async def get_pid(self, timeout: float | None = RESPONSE_TIMEOUT) -> int:
         """Return HAProxy's PID. If `timeout` is None, wait until it is ready to serve."""
+        return int((await self.get_info(timeout))["Pid"])
+
+    async def get_info(self, timeout: float | None = RESPONSE_TIMEOUT) -> dict[str, str]:
         lines = (await self.request("show info", timeout)).splitlines()
         info = dict(line.split(": ", 1) for line in lines if ": " in line)
         if "Pid" not in info:
             raise Unavailable("HAProxy has exited")
-        return int(info["Pid"])
+        return info
 
     async def get_servers(self) -> ServerSlots:
         output = await self.request("show servers state")
@@ -60,21 +67,23 @@ class HAProxyClient:
         output = await self.request(f"show stat {backend or -1} {kind} -1")
         return [*csv.DictReader(output.removeprefix("# ").strip().splitlines())]
 
-    async def set_certificate(self, certificate: str, pem: bytes, host: str = "") -> None:
+    async def set_certificate(
+        self, certificate: str, pem: bytes, host: str = "", crt_list: str = CRT_LIST_FILE
+    ) -> None:
         """Load `pem` under the file name `certificate`. Pass `host` if the certificate is new and must be added to the crt-list."""
         create, add_to_list = "", ""
         if host:
             create, add_to_list = (
                 f"new ssl cert {certificate};",
-                f";add ssl crt-list {CRT_LIST_FILE} <<\n{certificate} {host}\n",
+                f";add ssl crt-list {crt_list} <<\n{certificate} {host}\n",
             )
         await self.request(f"{create}set ssl cert {certificate} <<\n{pem.decode().strip()}\n")
         output = await self.request(f"commit ssl cert {certificate}{add_to_list}")
         if output.count("Success") <= bool(host):
-            raise Unavailable(f"HAProxy rejected certificate {certificate}: {' '.join(output.split())}")
+            raise CertificateRejected(f"HAProxy rejected certificate {certificate}: {' '.join(output.split())}")
 
-    async def remove_certificate(self, certificate: str) -> None:
-        await self.request(f"del ssl crt-list {CRT_LIST_FILE} {certificate};del ssl cert {certificate}")
+    async def remove_certificate(self, certificate: str, crt_list: str = CRT_LIST_FILE) -> None:
+        await self.request(f"del ssl crt-list {crt_list} {certificate};del ssl cert {certificate}")
 
     async def request(self, command: str, limit: float | None = RESPONSE_TIMEOUT) -> str:
         try:

@@ -43,13 +43,17 @@ class ProxyServers:
         self.slots: ServerSlots = {}
 
     def adopt(self) -> None:
-        """Record that a previous daemon started the active process. Call `read_adopted_slots` before an `update`."""
+        """Record that the active process's servers are unknown, as after a daemon restart. Call `read_adopted_slots` before an `update`."""
         self._knows_slots = False
         self._held = None
         self._preferred = None
 
     async def read_adopted_slots(self) -> None:
         """Read the slots from the active process, unless they are known. Raises Unavailable if it does not respond."""
+        async with self._lock:
+            await self._read_slots()
+
+    async def _read_slots(self) -> None:
         if not self._knows_slots and self._processes.pid:
             self.slots = await self._processes.runtime_api(self._processes.pid).get_servers()
         self._knows_slots = True
@@ -73,29 +77,66 @@ class ProxyServers:
         The servers of removed routes are disabled only afterward, when a shorter path may serve their requests.
         """
         async with self._lock:
-            before, self.slots = self.slots, assign_server_slots(tasks, self.slots)
-            removed = removed_route_slots(before, self.slots)
-            remaining = {key: server for key, server in before.items() if key not in removed}
-            self._processes.write_files({HELD_BACKENDS_FILE: "".join(f"{name}\n" for name in sorted(held)).encode()})
-            held_before, self._held = self._held, held
-            add_preferred, remove_preferred = self._record_preferred(preferred_addresses)
-            accepted = await self._send(
-                (
-                    *_add_held_commands(held_before, held),  # first, so that no request finds the backend empty
-                    *haproxy_add_server_commands(sites, before, self.slots, version),
-                    *add_preferred,
-                    *server_slot_update_commands(remaining, self.slots),
-                    *remove_preferred,
-                    *(f"del acl {HELD_BACKENDS_FILE} {name}" for name in (held_before or held) - held),
-                )
-            )
-            self._freed |= {key: server for key, server in remaining.items() if server.target and self._is_free(key)}
-            if self._freed:
-                self._has_freed.set()
+            accepted, removed = await self._apply_tasks(sites, tasks, held, preferred_addresses, version)
         try:
             yield accepted
         finally:
-            await self._send([*server_slot_update_commands(removed, {})])
+            await self.disable(removed)
+
+    async def send_tasks(
+        self,
+        sites: Sequence[ProxySite],
+        tasks: TaskWeights,
+        held: frozenset[str],
+        preferred_addresses: Mapping[str, set[str]],
+        version: HAProxyVersion,
+    ) -> ServerSlots:
+        """Apply the tasks while an `update` is delayed, and return the servers of removed routes, which remain enabled.
+
+        Raises Unavailable if the active process does not respond.
+        A process that is starting has older servers, and can take over at any time. So the slots are read before, and again afterward.
+        """
+        async with self._lock:
+            self.adopt()
+            try:
+                await self._read_slots()
+                _, removed = await self._apply_tasks(sites, tasks, held, preferred_addresses, version)
+            finally:
+                self.adopt()
+        return removed
+
+    async def disable(self, servers: ServerSlots) -> None:
+        await self._send([*server_slot_update_commands(servers, {})])
+
+    async def _apply_tasks(
+        self,
+        sites: Sequence[ProxySite],
+        tasks: TaskWeights,
+        held: frozenset[str],
+        preferred_addresses: Mapping[str, set[str]],
+        version: HAProxyVersion,
+    ) -> tuple[bool, ServerSlots]:
+        """Return whether the active process accepted the tasks, and the servers of removed routes, which remain enabled."""
+        before, self.slots = self.slots, assign_server_slots(tasks, self.slots)
+        removed = removed_route_slots(before, self.slots)
+        remaining = {key: server for key, server in before.items() if key not in removed}
+        self._processes.write_files({HELD_BACKENDS_FILE: "".join(f"{name}\n" for name in sorted(held)).encode()})
+        held_before, self._held = self._held, held
+        add_preferred, remove_preferred = self._record_preferred(preferred_addresses)
+        accepted = await self._send(
+            (
+                *_add_held_commands(held_before, held),  # first, so that no request finds the backend empty
+                *haproxy_add_server_commands(sites, before, self.slots, version),
+                *add_preferred,
+                *server_slot_update_commands(remaining, self.slots),
+                *remove_preferred,
+                *(f"del acl {HELD_BACKENDS_FILE} {name}" for name in (held_before or held) - held),
+            )
+        )
+        self._freed |= {key: server for key, server in remaining.items() if server.target and self._is_free(key)}
+        if self._freed:
+            self._has_freed.set()
+        return accepted, removed
 
     def _record_preferred(self, addresses: Mapping[str, set[str]]) -> tuple[list[str], list[str]]:
         """Save the preferred servers. Return the commands to send before a new task is enabled, and after an old one is disabled."""
@@ -111,14 +152,6 @@ class ProxyServers:
         self._processes.write_files({PREFERRED_SERVERS_MAP: lines.encode()})
         self._preferred = after
         return additions, removals
-
-    async def send_tasks(self, tasks: TaskWeights) -> None:
-        """Send the tasks to the active process without recording them, for use while an `update` is delayed."""
-        if not self._knows_slots:
-            return
-        slots = assign_server_slots(tasks, self.slots)
-        self._freed = {key: task for key, task in self._freed.items() if not slots.get(key, FREE_SLOT).target}
-        await self._send([*server_slot_update_commands(self.slots, slots)])
 
     async def release_removed_tasks(self) -> None:
         """Close the connections to removed tasks as their requests finish, until canceled.

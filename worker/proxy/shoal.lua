@@ -98,7 +98,7 @@ core.register_action("login", { "http-req" }, function(txn, url, socket)
     end
   end
   local scheme, host, uri = txn:get_var("txn.scheme"), txn.sf:req_hdr("host"), txn.sf:pathq()
-  auth_headers["x-forwarded-host"] = { host } -- it selects the access policy, and a trusted proxy may pass on the client's header
+  auth_headers["x-forwarded-host"] = { host } -- it selects the access policy, so it is the routed host even if a trusted proxy reports another
   auth_headers["x-forwarded-method"] = { txn.sf:method() }
   auth_headers["x-forwarded-uri"] = { uri }
   auth_headers["x-original-method"] = { txn.sf:method() }

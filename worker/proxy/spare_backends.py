@@ -32,6 +32,7 @@ def route_has_default_settings(route: WebRoute) -> bool:
             string_prefix=False,
             weight=0,
             redirect_from=[],
+            hostnames_from="",
         )
         == DEFAULT_SITE.route
     )

@@ -11,7 +11,11 @@ import shutil
 from functools import cache
 from pathlib import Path
 
+import structlog
+
 from common.errors import InvalidArgument, ShoalError
+
+log = structlog.get_logger()
 
 DEFAULT_PROFILE = "docker-default"
 UNCONFINED = "unconfined"
@@ -33,6 +37,11 @@ _PROFILE_RULES = f"""profile {DEFAULT_PROFILE} flags=(attach_disconnected,mediat
   signal (receive) peer=crun,
   signal (send, receive) peer={DEFAULT_PROFILE},
   ptrace (read, readby, trace, tracedby) peer={DEFAULT_PROFILE},
+  # With no-new-privileges, the host's profile for the runtime or for a program's path is stacked with this one.
+  signal (send, receive) peer="*//&{DEFAULT_PROFILE}",
+  signal (send, receive) peer="{DEFAULT_PROFILE}//&*",
+  ptrace (read, readby, trace, tracedby) peer="*//&{DEFAULT_PROFILE}",
+  ptrace (read, readby, trace, tracedby) peer="{DEFAULT_PROFILE}//&*",
 
   # In /proc, only process directories and the settings of the container's namespaces are writable.
   deny /proc/* w,
@@ -86,6 +95,16 @@ async def ensure_apparmor_profile(profile: str) -> None:
         reason = stderr.decode(errors="replace").strip()
         raise ShoalError(f"failed to load AppArmor profile {DEFAULT_PROFILE!r}: {reason}")
     _loaded_by_this_process.add(profile)
+
+
+async def refresh_default_profile() -> None:
+    """Replace a loaded default profile, so that containers that an earlier release started get the current rules."""
+    if not is_apparmor_supported() or DEFAULT_PROFILE not in loaded_apparmor_profiles():
+        return
+    try:
+        await ensure_apparmor_profile(DEFAULT_PROFILE)
+    except (ShoalError, OSError) as error:
+        log.warning("running containers keep their earlier AppArmor profile", reason=str(error))
 
 
 def _profile_source() -> str:

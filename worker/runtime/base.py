@@ -6,12 +6,14 @@ policies, health and names belong to worker/engine, and root file systems to wor
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 import msgspec
+
+from common.protocol.log_context import NO_CONTEXT, LogContext
 
 
 class ExitStatus(msgspec.Struct, frozen=True):
@@ -44,7 +46,8 @@ class ContainerLaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
 class ExecSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Specifies an additional process in a running container.
 
-    `process` is an OCI process object (args, env, cwd, user, …). `owner` is the host uid and gid that own its streams.
+    `process` is an OCI process object (args, env, cwd, user, …). `owner` is the host uid and gid that own its streams. With
+    `has_output_pipes`, the output of a process without a terminal goes to `ExecProcess.output_pipes` instead of its streams.
     """
 
     id: str
@@ -52,6 +55,7 @@ class ExecSpec(msgspec.Struct, frozen=True, kw_only=True):
     tty: bool = False
     stdin: bool = False
     owner: tuple[int, int] | None = None
+    has_output_pipes: bool = False
 
 
 class StdioStreams(Protocol):
@@ -61,6 +65,9 @@ class StdioStreams(Protocol):
         """Return (stream, data), with 1 for stdout and 2 for stderr, or None at EOF."""
 
     async def write(self, data: bytes) -> None: ...
+
+    def find_stdin_pipe(self) -> int | None:
+        """Return an O_PATH descriptor for the pipe that `write` leads to, or None if there is none. The caller closes it."""
 
     def close_stdin(self) -> None: ...
 
@@ -85,17 +92,20 @@ class LogLine(msgspec.Struct, frozen=True, gc=False):
     @property
     def time(self) -> datetime:
         """Return the timestamp truncated to microseconds."""
-        seconds, rest = divmod(self.nanos, 1_000_000_000)
-        return datetime.fromtimestamp(seconds, UTC).replace(microsecond=rest // 1000)
+        return datetime.fromtimestamp(self.nanos // 1000 / 1e6, UTC)  # rounds to the exact microsecond
+
+
+LogBatches = AsyncGenerator[list[LogLine], None]
 
 
 class LogReader(Protocol):
-    def read(
+    def read_batches(
         self,
         *,
         follow: bool = False,
         tail: int = -1,
-        since: datetime | None = None,
-        until: datetime | None = None,
+        since: int | None = None,
+        until: int | None = None,
         pattern: str = "",
-    ) -> AsyncIterator[LogLine]: ...
+        context: LogContext = NO_CONTEXT,
+    ) -> LogBatches: ...

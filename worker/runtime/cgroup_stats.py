@@ -30,7 +30,7 @@ def read_cgroup_stats(cgroup: Cgroup) -> dict[str, Any]:
     """Return one sample. The counters are zero if the cgroup no longer exists."""
     is_v2 = cgroup.hierarchies.version == 2
     cpu = _cpu_v2(cgroup) if is_v2 else _cpu_v1(cgroup)
-    cpu |= {"system_cpu_usage": _host_cpu_total(), "online_cpus": len(os.sched_getaffinity(0))}
+    cpu |= {"system_cpu_usage": host_cpu_total_time(), "online_cpus": len(os.sched_getaffinity(0))}
     return {
         "cpu_stats": cpu,
         "memory_stats": _memory_v2(cgroup) if is_v2 else _memory_v1(cgroup),
@@ -43,16 +43,28 @@ def read_cgroup_usage(cgroup: Cgroup) -> ResourceUsage:
     """Return the basic usage counters. This reads a quarter of the files that `read_cgroup_stats` does, so it suits polling."""
     memory = cgroup.controller_dir("memory")
     if cgroup.hierarchies.version == 2:
-        cpu = read_cgroup_key_values(cgroup.controller_dir("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
         usage, disks = read_cgroup_int(memory / "memory.current"), _blkio_v2(cgroup)
     else:
-        cpu = read_cgroup_int(cgroup.controller_dir("cpuacct") / "cpuacct.usage") or 0
         usage, disks = (
             read_cgroup_int(memory / "memory.usage_in_bytes"),
             {_IO_BYTES_KEY: _read_blkio_v1_entries(cgroup, _V1_BLKIO_FILES[_IO_BYTES_KEY])},
         )
     detail = {"usage": usage, "stats": read_cgroup_key_values(memory / "memory.stat")}
-    return ResourceUsage(cpu, memory_working_set(detail), sum(block_io_bytes({"blkio_stats": disks})))
+    return ResourceUsage(read_cpu_time(cgroup), memory_working_set(detail), sum(block_io_bytes({"blkio_stats": disks})))
+
+
+def read_cpu_time(cgroup: Cgroup) -> int:
+    """Return the cgroup's CPU time in nanoseconds."""
+    if cgroup.hierarchies.version == 2:
+        return read_cgroup_key_values(cgroup.controller_dir("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
+    return read_cgroup_int(cgroup.controller_dir("cpuacct") / "cpuacct.usage") or 0
+
+
+def read_process_memory(cgroup: Cgroup) -> int:
+    """Return the bytes of anonymous and shared memory. Unlike the working set, this excludes active page cache too."""
+    stats = read_cgroup_key_values(cgroup.controller_dir("memory") / "memory.stat")
+    keys = ("anon", "shmem") if cgroup.hierarchies.version == 2 else ("total_rss", "total_shmem")
+    return sum(stats.get(key, 0) for key in keys)
 
 
 def _cpu_v1(cgroup: Cgroup) -> dict[str, Any]:
@@ -90,7 +102,7 @@ def _throttling_data(values: dict[str, int], nanoseconds: int) -> dict[str, int]
     }
 
 
-def _host_cpu_total() -> int:
+def host_cpu_total_time() -> int:
     """Return the total time of all CPUs in nanoseconds, including idle time."""
     return sum(_host_cpu_times())
 

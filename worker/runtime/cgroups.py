@@ -18,6 +18,7 @@ _CONTROLLERS |= {"net_cls", "net_prio", "perf_event", "name=systemd"}
 
 FREEZE_POLL_INTERVAL = 0.002
 _POLLS_PER_DEADLOCK_CHECK = 50
+_V1_UNLIMITED_MEMORY = 1 << 62  # v1 shows no limit as the highest multiple of the page size
 
 
 @dataclass(frozen=True)
@@ -98,6 +99,10 @@ class Cgroup:
         if path.exists():  # without the controller, there is no quota
             path.write_text(value)
 
+    def set_process_limit(self, limit: int | None) -> None:
+        """Set or remove the limit. Raises OSError."""
+        (self.controller_dir("pids") / "pids.max").write_text(str(limit or "max"))
+
     def is_freeze_requested(self) -> bool:
         directory = self.controller_dir("freezer")
         if self.hierarchies.version == 2:
@@ -173,9 +178,37 @@ class Cgroup:
         self.thaw()
 
     def oom_kill_count(self) -> int:
-        """Return the number of processes killed for exceeding the cgroup's memory limit."""
+        """Return the number of processes killed for lack of memory, whether the cgroup or the node ran out."""
         file = "memory.events" if self.hierarchies.version == 2 else "memory.oom_control"
         return read_cgroup_key_values(self.controller_dir("memory") / file).get("oom_kill", 0)
+
+    def memory_limit_hit_count(self) -> int:
+        """Return how often the cgroup ran into its own memory limit. On v1, this includes hits that freeing page cache resolved."""
+        directory = self.controller_dir("memory")
+        if self.hierarchies.version == 2:
+            return read_cgroup_key_values(directory / "memory.events").get("oom", 0)
+        return sum(read_cgroup_int(directory / file) or 0 for file in ("memory.failcnt", "memory.memsw.failcnt"))
+
+    def memory_limit(self) -> int | None:
+        file = "memory.max" if self.hierarchies.version == 2 else "memory.limit_in_bytes"
+        limit = read_cgroup_int(self.controller_dir("memory") / file)
+        return limit if limit and limit < _V1_UNLIMITED_MEMORY else None
+
+    def peak_memory(self) -> int | None:
+        """Return the highest usage in bytes, including page cache. On v2, this needs Linux 5.19."""
+        file = "memory.peak" if self.hierarchies.version == 2 else "memory.max_usage_in_bytes"
+        return read_cgroup_int(self.controller_dir("memory") / file)
+
+    def failed_fork_count(self) -> int:
+        """Return how many forks a process limit has denied. On v1 and before Linux 6.11, it may have been an ancestor's limit."""
+        return read_cgroup_key_values(self.controller_dir("pids") / "pids.events").get("max", 0)
+
+    def reached_process_limit(self) -> int | None:
+        """Return the cgroup's own process limit if it has reached it. Before Linux 6.1, it must still be there."""
+        directory = self.controller_dir("pids")
+        limit = read_cgroup_int(directory / "pids.max")
+        peak = read_cgroup_int(directory / "pids.peak") or read_cgroup_int(directory / "pids.current") or 0
+        return limit if limit and peak >= limit else None
 
     def try_remove(self) -> bool:
         """Remove the cgroup from every hierarchy. Return False if an exiting process still keeps it busy. Idempotent."""

@@ -173,10 +173,10 @@ class ConmonRuntime:
         """Change the limits of a running container. `resources` is OCI's linux.resources."""
         cpu = resources.get("cpu", {})
         if cpu.get("quota") == -1:  # crun cannot write -1 on cgroup v1, and ignores it on v2
-            self._cgroup(self._layout(id)).remove_cpu_quota()
+            self.cgroup(id).remove_cpu_quota()
             resources = {**resources, "cpu": {name: value for name, value in cpu.items() if name != "quota"}}
         if resources.get("pids", {}).get("limit") == -1:  # crun cannot write "max" on either version
-            (self._cgroup(self._layout(id)).controller_dir("pids") / "pids.max").write_text("max")
+            self.cgroup(id).set_process_limit(None)
             resources = {name: value for name, value in resources.items() if name != "pids"}
         await (await self._oci_runtime_for(self._layout(id))).update(id, resources)
 
@@ -227,14 +227,18 @@ class ConmonRuntime:
 
     async def stats(self, id: str) -> dict[str, Any]:
         """Return cpu_stats, memory_stats, blkio_stats and pids_stats in Docker's format, without network counters."""
-        return read_cgroup_stats(self._cgroup(self._layout(id)))
+        return read_cgroup_stats(self.cgroup(id))
 
     async def resource_usage(self, id: str) -> ResourceUsage:
         """Return the basic usage counters. This is much cheaper than `stats`, so it suits polling all containers."""
-        return read_cgroup_usage(self._cgroup(self._layout(id)))
+        return read_cgroup_usage(self.cgroup(id))
+
+    def cgroup(self, id: str) -> Cgroup:
+        """Return the container's cgroup, which exists until `delete`. Raises NotFound."""
+        return self._cgroup(self._layout(id))
 
     async def pids(self, id: str) -> Sequence[int]:
-        return self._cgroup(self._layout(id)).pids()
+        return self.cgroup(id).pids()
 
     async def _remove(self, layout: OciBundleLayout) -> None:
         try:

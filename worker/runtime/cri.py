@@ -38,6 +38,13 @@ class CriLogParser:
         parts, self._partial_lines = self._partial_lines, {}
         return [LogLine(self.parse_timestamp(time), stream, bytes(data)) for stream, (time, data) in parts.items()]
 
+    def fork(self) -> CriLogParser:
+        """Return an independent parser at the same position."""
+        parser = CriLogParser()
+        parser._remainder = self._remainder
+        parser._partial_lines = {stream: (time, data.copy()) for stream, (time, data) in self._partial_lines.items()}
+        return parser
+
     def _parse_record(self, record: bytes) -> LogLine | None:
         try:
             time, name, flag, data = record.split(b" ", 3)
@@ -79,26 +86,39 @@ def encode_cri_records(stream: int, data: bytes, at: datetime) -> bytes:
     )
 
 
-def find_log_tail_offset(fd: int, lines: int) -> tuple[int, int]:
-    """Return the offset of the last `lines` lines, and how many of them are missing if the file is shorter. Reads backward."""
-    position, rest, count = os.fstat(fd).st_size, b"", 0
-    while position > 0:
-        step = min(_TAIL_BLOCK_SIZE, position)
-        position -= step
-        block = os.pread(fd, step, position) + rest
-        cut = block.find(b"\n") + 1 if position else 0  # the first record starts in the previous block
-        end = position + len(block)
-        for record in reversed(block[cut:].splitlines(keepends=True)):
-            final = _is_final_record(record)
-            if final and count >= lines:
-                return end, 0
-            count += 1 if final or not count else 0
-            end -= len(record)
-        rest = block[:cut]
-    return 0, max(0, lines - count)
+class LogTailScanner:
+    """Finds the start of a log's last `lines` lines, reading backward. Only a newline ends a line, which can span files."""
+
+    def __init__(self, lines: int) -> None:
+        self._lines = lines
+        self._count = 0
+        self.is_done = False
+
+    def scan_block(self, fd: int, end: int) -> int:
+        """Scan the records just before offset `end`, and return the offset of the first that belongs to the tail. Blocking.
+
+        Until `is_done`, continue from that offset, or from the end of the next older file if it is 0.
+        """
+        position = max(end - _TAIL_BLOCK_SIZE, 0)
+        block = os.pread(fd, end - position, position)
+        start = _next_record_offset(block) if position else 0  # the first record starts in the previous block
+        if start == len(block):
+            return position  # no record is this long
+
+        cursor = len(block)
+        while cursor > start:
+            record_start = block.rfind(b"\n", 0, cursor - 1) + 1
+            is_final = is_final_record(block[record_start:cursor])
+            if is_final and self._count >= self._lines:
+                self.is_done = True
+                break
+            if is_final or not self._count:  # the last line may be unfinished
+                self._count += 1
+            cursor = record_start
+        return position + cursor
 
 
-def _is_final_record(record: bytes) -> bool:
+def is_final_record(record: bytes) -> bool:
     fields = record.split(b" ", 3)
     return len(fields) == 4 and fields[2][:1] == b"F"
 
@@ -130,7 +150,7 @@ def _next_timestamp(fd: int, position: int) -> int | None:
     """Return the timestamp of the first whole record after `position`, or None if the sampled bytes contain none."""
     block = os.pread(fd, _SAMPLE_SIZE, position)
     start = _next_record_offset(block) if position else 0
-    for record in block[start:].splitlines():
+    for record in block[start:].split(b"\n"):
         time, _, rest = record.partition(b" ")
         if rest.startswith((b"stdout ", b"stderr ")) and (nanos := CriLogParser().parse_timestamp(time)):
             return nanos

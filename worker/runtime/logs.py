@@ -8,25 +8,27 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import ExitStack, aclosing, contextmanager
 from dataclasses import dataclass
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 
 from common.aio.shielded_thread import run_in_thread_shielded
 from common.aio.timeouts import wait_event
-from worker.runtime.base import LogLine
-from worker.runtime.cri import CriLogParser, find_log_offset_since, find_log_tail_offset, has_log_record_before
+from common.protocol.log_context import NO_CONTEXT, LogContext
+from worker.runtime.base import LogBatches, LogLine
+from worker.runtime.cri import CriLogParser, LogTailScanner, find_log_offset_since, has_log_record_before
 from worker.runtime.inotify import Inotify
 from worker.runtime.layout import OciBundleLayout
 from worker.runtime.log_compression import decompress_to_tempfile, first_log_timestamp, is_compressed
+from worker.runtime.log_context import ContextLineParser, ContextWindow
 from worker.runtime.log_handoff import get_inode
 from worker.runtime.log_search import SEARCH_BLOCK_SIZE, MatchingLineParser, compile_search_pattern
 from worker.runtime.rotation import log_paths_newest_first, rotated_log_path
 
-_READ_BUDGET = 256 * 1024  # bytes per read, divided among the active readers
+_READ_BUDGET = 1024 * 1024  # bytes per read, divided among the active readers
+_MAX_READ_SIZE = 256 * 1024
 _MIN_READ_SIZE = 8 * 1024
 
 
@@ -52,7 +54,8 @@ class LogReadScheduler:
     async def read(self, files: _OpenLogFiles, parser: CriLogParser) -> list[LogLine] | None:
         """Return the next lines, or None if no data is available now."""
         async with self._lock:
-            data = files.read(max(_READ_BUDGET // self._readers, _MIN_READ_SIZE))
+            share = max(_READ_BUDGET // self._readers, _MIN_READ_SIZE)
+            data = files.read(min(share, _MAX_READ_SIZE))
             lines = parser.feed(data) if data else None
             await asyncio.sleep(0)
             return lines
@@ -88,22 +91,6 @@ class ContainerLog:
     layout: Callable[[], OciBundleLayout | None] = lambda: None
     runs: RunIteratorFactory = follow_current_run_only
 
-    async def read(
-        self,
-        *,
-        follow: bool = False,
-        tail: int = -1,
-        since: datetime | None = None,
-        until: datetime | None = None,
-        pattern: str = "",
-    ) -> AsyncIterator[LogLine]:
-        batches = self.read_batches(
-            follow=follow, tail=tail, since=_to_nanos(since), until=_to_nanos(until), pattern=pattern
-        )
-        async for batch in batches:
-            for line in batch:
-                yield line
-
     async def read_batches(
         self,
         *,
@@ -112,31 +99,34 @@ class ContainerLog:
         since: int | None = None,
         until: int | None = None,
         pattern: str = "",
-    ) -> AsyncIterator[list[LogLine]]:
+        context: LogContext = NO_CONTEXT,
+    ) -> LogBatches:
         """Yield the lines in batches as they become available. `since` and `until` are inclusive, in nanoseconds since the epoch.
 
-        `pattern` is a regular expression that selects among those lines.
+        `pattern` is a regular expression that selects among those lines, and `context` adds those around each match. With
+        `follow`, an empty batch marks the end of each run's backlog.
         """
         with self.scheduler.register_reader(), _OpenLogFiles(self.path) as files:
-            if files.has_compressed_files():
-                await run_in_thread_shielded(files.open, tail, since)  # decompression is slow
-            else:
-                files.open(tail, since)
+            await files.open(tail, since)
             if not follow and until is None:
                 until = time.time_ns()  # terminate even if the container writes faster than we read
+            window = ContextWindow(context, since, until)
             async with aclosing(self.runs()) as runs:
                 async for _ in runs:
-                    parser = MatchingLineParser(compile_search_pattern(pattern)) if pattern else CriLogParser()
-                    async for lines in self._read_run(files, parser, follow, until):
-                        yield _filter_by_time(lines, since, until)
-                        if until is not None and lines and lines[-1].nanos > until:
-                            return
+                    parser = _create_parser(pattern, window)
+                    async with aclosing(self._read_run(files, parser, follow, until)) as batches:
+                        async for lines in batches:
+                            selected = _filter_by_time(lines, since, until)
+                            if selected or not lines:
+                                yield selected
+                            if until is not None and lines and lines[-1].nanos > until:
+                                return
                     if not follow:
                         return
 
     async def _read_run(
         self, files: _OpenLogFiles, parser: CriLogParser, follow: bool, until: int | None
-    ) -> AsyncIterator[list[LogLine]]:
+    ) -> LogBatches:
         """Yield the existing lines and, with `follow`, new ones until the run ends or `until` is reached."""
         if isinstance(parser, MatchingLineParser):
             read = partial(self.scheduler.search, files, parser)
@@ -144,11 +134,17 @@ class ContainerLog:
             read = partial(self.scheduler.read, files, parser)
         with self._watch_changes(follow, until) as changes:
             last = False
+            is_backlog = True
             while not last:
                 last = not await changes.wait_for_change()
                 while (lines := await read()) is not None:
-                    yield lines
-        yield parser.flush()
+                    if lines:
+                        yield lines
+                if is_backlog and not last:
+                    yield []
+                is_backlog = False
+        if lines := parser.flush():
+            yield lines
 
     @contextmanager
     def _watch_changes(self, follow: bool, until: int | None) -> Iterator[_ChangeWaiter]:
@@ -160,6 +156,14 @@ class ContainerLog:
             if monitor is not None and changes.watch_monitor_exit(monitor, stack):
                 stack.callback(self.inotify.watch(self.path.parent, changes.event.set))
             yield changes
+
+
+def _create_parser(pattern: str, window: ContextWindow) -> CriLogParser:
+    if not pattern:
+        return CriLogParser()
+    if window.context == NO_CONTEXT:
+        return MatchingLineParser(compile_search_pattern(pattern))
+    return ContextLineParser(compile_search_pattern(pattern), window)
 
 
 class _ChangeWaiter:
@@ -214,7 +218,7 @@ class _OpenLogFiles:
         for _inode, fd in self._files:
             os.close(fd)
 
-    def has_compressed_files(self) -> bool:
+    def _has_compressed_files(self) -> bool:
         """Return whether the newest rotated file is compressed."""
         try:
             with rotated_log_path(self._path, 1).open("rb") as file:
@@ -222,19 +226,30 @@ class _OpenLogFiles:
         except FileNotFoundError:
             return False
 
-    def open(self, lines: int, since: int | None) -> None:
+    async def open(self, lines: int, since: int | None) -> None:
         """Open the files and seek to the last `lines` lines. If `lines` is -1, seek to shortly before `since`, if given."""
-        self._refresh()
-        if lines < 0 and since is not None:
-            self._seek_to_time(since)
-        missing = lines
-        for index in range(len(self._files) - 1, -1, -1) if lines >= 0 else ():
+        if self._has_compressed_files():
+            await run_in_thread_shielded(self._refresh)  # decompression is slow
+        else:
+            self._refresh()
+
+        if lines >= 0:
+            await self._seek_to_tail(lines)
+        elif since is not None:
+            await run_in_thread_shielded(self._seek_to_time, since)
+
+    async def _seek_to_tail(self, lines: int) -> None:
+        """Scan one block at a time, so that a log without newlines neither occupies a thread nor delays a cancellation."""
+        scanner = LogTailScanner(lines)
+        for index in range(len(self._files) - 1, -1, -1):
             fd = self._files[index][1]
-            start, missing = find_log_tail_offset(fd, missing) if missing else (os.fstat(fd).st_size, 0)
+            start = os.fstat(fd).st_size
+            while lines and start and not scanner.is_done:
+                start = await run_in_thread_shielded(scanner.scan_block, fd, start)
             os.lseek(fd, start, os.SEEK_SET)
             self._current = index
-            if not missing:
-                break
+            if scanner.is_done or not lines:
+                return
 
     def _seek_to_time(self, since: int) -> None:
         for index in range(len(self._files) - 1, -1, -1):
@@ -309,7 +324,3 @@ def _filter_by_time(lines: list[LogLine], since: int | None, until: int | None) 
     if since is None and until is None:
         return lines
     return [x for x in lines if (since is None or x.nanos >= since) and (until is None or x.nanos <= until)]
-
-
-def _to_nanos(timestamp: datetime | None) -> int | None:
-    return None if timestamp is None else int(timestamp.timestamp() * 1_000_000) * 1000

@@ -1,6 +1,6 @@
 """Buffers a container's output for one client, so that a slow client never blocks the container.
 
-Unread data is kept in memory first and then in an unlinked file. A client that falls behind by more than the limit is dropped.
+Unread data is kept in memory first and then in an unlinked file. A client that falls behind by more than the limit gets an error.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import tempfile
 from collections import deque
+from contextlib import suppress
 from pathlib import Path
 from typing import IO
 
@@ -39,7 +40,7 @@ class OutputSpool:
         self._data_available = asyncio.Event()
 
     def put(self, stream: int, data: bytes) -> None:
-        """Append a chunk. Raises OutputSpoolOverflow."""
+        """Append a chunk. Raises OutputSpoolOverflow, or OSError if the disk is full."""
         if self._memory_size + self._write_offset - self._read_offset + len(data) > self._max_backlog:
             raise OutputSpoolOverflow
         # To preserve order, keep writing to the file while it has unread data.
@@ -72,7 +73,8 @@ class OutputSpool:
         """Discard the unread data."""
         self._chunks.clear()
         if self._file is not None:
-            self._file.close()
+            with suppress(OSError):  # flushing fails on a full disk
+                self._file.close()
             self._file = None
             self._read_offset = self._write_offset = 0
 
@@ -81,6 +83,7 @@ class OutputSpool:
             self._file = tempfile.TemporaryFile(dir=self._spill_dir)  # noqa: SIM115 - lives as long as the spool
         self._file.seek(self._write_offset)
         self._file.write(bytes((stream,)) + len(data).to_bytes(4, "big") + data)
+        self._file.flush()  # so that `put` reports a full disk, and not `get`
         self._write_offset = self._file.tell()
 
     def _load_from_file(self) -> None:

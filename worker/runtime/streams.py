@@ -9,12 +9,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import select
 import socket
+import sys
 from pathlib import Path
 
 from common.errors import Conflict
+from worker.runtime.pipes import find_stdin_pipe
+from worker.runtime.process import wait_readable
 
 MAX_PACKET_PAYLOAD = 8192  # bytes per packet
+_MAX_PACKETS_PER_READ = 32
 _STDOUT, _STDERR = 2, 3  # conmon's stream numbers
 
 
@@ -23,6 +28,7 @@ class ConmonAttachSocket:
 
     def __init__(self, connection: socket.socket) -> None:
         self._socket = connection
+        self._next_packet: bytes | None = None  # received, but not yet returned
 
     @classmethod
     async def connect(cls, path: Path) -> ConmonAttachSocket:
@@ -46,33 +52,51 @@ class ConmonAttachSocket:
         return cls(connection)
 
     async def read(self) -> tuple[int, bytes] | None:
+        """Return the output of consecutive packets of one stream, as many as have arrived."""
+        await asyncio.sleep(0)  # a fast process must not monopolize the event loop
+        while self._next_packet is None:
+            self._next_packet = self._receive()
+            if self._next_packet is None:
+                await wait_readable(self._socket.fileno())
+        if not self._next_packet:
+            return None
+
+        stream = self._next_packet[0]
+        payloads: list[memoryview] = []
+        while self._next_packet and self._next_packet[0] == stream and len(payloads) < _MAX_PACKETS_PER_READ:
+            payloads.append(memoryview(self._next_packet)[1:])
+            self._next_packet = self._receive()
+        return stream - 1, b"".join(payloads)
+
+    def _receive(self) -> bytes | None:
+        """Return the next output packet, None if none has arrived, or b"" at the end of the output."""
         while True:
             try:
-                record = await self._receive()
+                # Linux checks for packets before it checks for a closed peer. If conmon sends its last ones and exits in between,
+                # a non-blocking read reports the end too early. No packet can arrive after that, so a second read is reliable.
+                packet = self._socket.recv(MAX_PACKET_PAYLOAD + 1) or self._socket.recv(MAX_PACKET_PAYLOAD + 1)
+            except BlockingIOError:
+                return None
             except ConnectionResetError:  # the monitor exited with unread input; its output still follows
                 continue
             except OSError:
-                return None
-            if not record:
-                return None
-            if record[0] in (_STDOUT, _STDERR):
-                return record[0] - 1, record[1:]
-
-    async def _receive(self) -> bytes:
-        """Return the next packet, or b"" at the end of the output."""
-        loop = asyncio.get_running_loop()
-        if record := await loop.sock_recv(self._socket, MAX_PACKET_PAYLOAD + 1):
-            return record
-
-        # Linux checks for packets before it checks for a closed peer. If conmon sends its last ones and exits in between, a
-        # non-blocking read reports the end too early. No packet can arrive after that, so a second read is reliable.
-        return await loop.sock_recv(self._socket, MAX_PACKET_PAYLOAD + 1)
+                return b""
+            if not packet or packet[0] in (_STDOUT, _STDERR):
+                return packet
 
     async def write(self, data: bytes) -> None:
         """Write to stdin, waiting while the process is not reading. Raises ConnectionError if it has exited."""
         loop = asyncio.get_running_loop()
         for start in range(0, len(data), MAX_PACKET_PAYLOAD):
             await loop.sock_sendall(self._socket, data[start : start + MAX_PACKET_PAYLOAD])
+
+    def find_stdin_pipe(self) -> int | None:
+        poll = select.poll()
+        poll.register(self._socket, 0)
+        if poll.poll(0):  # the monitor has exited, so its pid may belong to another process
+            return None
+        credentials = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
+        return find_stdin_pipe(int.from_bytes(credentials[:4], sys.byteorder))
 
     def close_stdin(self) -> None:
         with contextlib.suppress(OSError):

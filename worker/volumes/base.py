@@ -13,6 +13,7 @@ from common.errors import NotFound
 ANONYMOUS_LABEL = "com.docker.volume.anonymous"  # label by which Docker clients recognize anonymous volumes
 RESTORE_ID_LABEL = "shoal.restore-id"  # the in-place restore that produced the volume
 FIRST_CREATED = "shoal.first-created"  # label of a moved, promoted or restored volume: when its original was created
+DECLINED_REMOVAL_LABEL = "shoal.declined-removal"  # the time of the latest removal request that found it in use
 INNER_VOLUMES_LABEL = "shoal.includes-inner-volumes"  # see common/specs/inner_volumes.py
 # next to each volume's data, and valid only for its present inodes
 REPLICATION_CACHE_DIRS = ("lists", "shadows", "spool", "catch-up")

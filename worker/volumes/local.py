@@ -32,7 +32,7 @@ from common.project_paths import CONFIG_FILE, CONTENT_NAME, PATH_KIND_LABEL
 from common.settings import DaemonSettings
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
-from worker.images.diff import disk_usage
+from worker.images.diff import measure_directories
 from worker.images.job_types import CopyDirectoryJob
 from worker.images.jobs import run_subprocess_job
 from worker.images.layout import remove_tree, translate_disk_full
@@ -63,6 +63,7 @@ from worker.volumes.project_record import has_application_data
 from worker.volumes.replacement import UNDO_DIR, prepare_undo, undo_replacement
 
 log = structlog.get_logger()
+_REMOVAL_BATCH_SIZE = 100  # volumes for each `rm` process
 
 
 class LocalVolumeStore:
@@ -443,6 +444,13 @@ class LocalVolumeStore:
         )
         self._rename(info, new_name)
 
+    def read_set_aside_time(self, name: str) -> datetime | None:
+        """Return when a volume was set aside, which is the last change of its epoch record. Blocking."""
+        try:
+            return datetime.fromtimestamp((self._directory / name / EPOCH_FILE).stat().st_mtime, UTC)
+        except OSError:
+            return None
+
     def choose_set_aside_name(self, name: str, epoch: int) -> str:
         """Return an unused name for data of the volume that predates the given epoch."""
         names = (f"{name[:230]}.before-{epoch}{suffix}" for suffix in ("", *(f"-{n}" for n in range(2, 1000))))
@@ -620,12 +628,34 @@ class LocalVolumeStore:
 
         `only_if` checks its labels under the lock, because another volume may have taken the name in the meantime.
         """
+        if trash := await self._move_to_trash(name, force=force, only_if=only_if):
+            await remove_tree(trash)
+
+    async def remove_unused(self, names: Sequence[str]) -> set[str]:
+        """Delete those of the volumes that no container uses, and return their names."""
+        removed: set[str] = set()
+        for start in range(0, len(names), _REMOVAL_BATCH_SIZE):
+            directories: list[Path] = []
+            try:
+                for name in names[start : start + _REMOVAL_BATCH_SIZE]:
+                    if not self.containers_using(name) and (trash := await self._move_to_trash(name)):
+                        directories.append(trash)
+                        removed.add(name)
+            finally:
+                if directories:
+                    await remove_tree(*directories)
+        return removed
+
+    async def _move_to_trash(
+        self, name: str, *, force: bool = False, only_if: Callable[[Mapping[str, str]], bool] | None = None
+    ) -> Path | None:
+        """Remove a volume as `remove` describes, but return its renamed directory for the caller to delete."""
         async with self._locks[name]:
             if name not in self._volumes and force:
-                return
+                return None
             info = self.get(name)
             if only_if is not None and not only_if(info.labels or {}):
-                return
+                return None
             if users := self.containers_using(name):
                 raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]", ("volume", name))
             await self._unmount(name)
@@ -638,7 +668,7 @@ class LocalVolumeStore:
                 self._deleted_lineages[name] = record.lineage
             self._list_cache = None
         self._publish_event("destroy", name)
-        await remove_tree(trash)
+        return trash
 
     async def _unmount_and_delete(self, directory: Path) -> None:
         for point in mounts_below(directory):
@@ -671,10 +701,12 @@ class LocalVolumeStore:
 
     async def disk_usage(self) -> Sequence[dict[str, Any]]:
         """Return the volumes in the format of GET /system/df. Sizes are in bytes, or -1 for volumes that mount another file system."""
-        return [msgspec.to_builtins(await self._with_usage(info)) for info in self.list()]
+        volumes = self.list()
+        directories = {info.name: self._data_dir(info.name) for info in volumes if not info.options}
+        sizes = await asyncio.to_thread(measure_directories, directories)
+        return [msgspec.to_builtins(self._with_usage(info, sizes.get(info.name, -1))) for info in volumes]
 
-    async def _with_usage(self, info: VolumeInfo) -> VolumeInfo:
-        size = -1 if info.options else await asyncio.to_thread(disk_usage, self._data_dir(info.name))
+    def _with_usage(self, info: VolumeInfo, size: int) -> VolumeInfo:
         usage = {"Size": size, "RefCount": len(self._users.get(info.name, ()))}
         return msgspec.structs.replace(info, usage_data=usage)
 

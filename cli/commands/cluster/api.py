@@ -58,7 +58,7 @@ def disable(session: CliSession) -> None:
     announce_remote_target(session, "API")
     address: AddressJson = session.client.get("/shoal/v1/address")
     is_configured = address["IsConfigured"]
-    if session.endpoint.tls and not is_configured:
+    if session.endpoint.tls and not session.endpoint.is_domain and not is_configured:
         raise CliError("disabling the TCP API over TCP would lock you out: connect with -H ssh://USER@HOST")
     _set_port(session.client, None)
     print("The cluster's TCP API is disabled.")

@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING
 import click
 
 from cli.api.client import DaemonClient
+from cli.endpoint import HTTPS_PORT
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.session import CliSession
 from cli.stack.confirm.announce import announce_remote_target
+from common.notation.web import normalize_hostname
 
 if TYPE_CHECKING:
     from common.responses.dashboard_domain import DashboardDomainJson
@@ -18,6 +20,7 @@ if TYPE_CHECKING:
 DOMAIN_PATH = "/shoal/v1/cluster/dashboard"
 _CERTIFICATE_TIMEOUT = 60.0  # seconds
 _POLL_INTERVAL = 0.5  # seconds
+_CHECK_LATER = "Once the new certificate is issued, `shoal cluster dashboard status` works at the domain."
 
 
 @click.command(
@@ -41,9 +44,12 @@ def enable(session: CliSession, hostname: str, allow: tuple[str, ...]) -> None:
     Every user's token becomes usable there. Point the DNS name only at nodes that you trust. Changing the hostname ends all sessions.
     """
     client = session.client
-    _fetch_domain(client)
+    is_at_domain = _is_connected_at(session, _fetch_domain(client))
     networks = [network for network in allow if network] if allow else None
     client.post(DOMAIN_PATH, {"Hostname": hostname, "Allow": networks})
+    if is_at_domain and normalize_hostname(hostname) != normalize_hostname(session.endpoint.host):
+        echo(f"The dashboard has moved to {hostname}, and this address no longer works. {_CHECK_LATER}")
+        return
 
     domain = _fetch_domain(client)
     clients = ", ".join(domain.get("Allow", ())) or "any address"
@@ -71,10 +77,13 @@ def replace_key(session: CliSession) -> None:
     external binding.
     """
     announce_remote_target(session, "Dashboard domain")
-    _fetch_domain(session.client)
+    is_at_domain = _is_connected_at(session, _fetch_domain(session.client))
     session.client.post(f"{DOMAIN_PATH}/replace-key")
     print("The old key is no longer served, and the domain's sessions have ended.")
-    _wait_and_report(session.client)
+    if is_at_domain:
+        print(_CHECK_LATER)
+    else:
+        _wait_and_report(session.client)
 
 
 @click.command(cls=ShoalCommand)
@@ -100,6 +109,13 @@ def status(session: CliSession) -> None:
 def _fetch_domain(client: DaemonClient, *, checks_dns: bool = False) -> DashboardDomainJson:
     domain: DashboardDomainJson = client.get(DOMAIN_PATH, check=checks_dns)
     return domain
+
+
+def _is_connected_at(session: CliSession, domain: DashboardDomainJson) -> bool:
+    """Return whether this client uses the domain. It then cannot follow a change that replaces the certificate."""
+    endpoint = session.endpoint
+    has_https_port = endpoint.is_domain or endpoint.port == HTTPS_PORT
+    return has_https_port and domain["IsEnabled"] and normalize_hostname(endpoint.host) == domain["Hostname"]
 
 
 def _wait_and_report(client: DaemonClient) -> None:

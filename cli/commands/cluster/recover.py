@@ -22,7 +22,7 @@ from cli.membership_target import follow_restored_cluster, select_own_node
 from cli.session import CliSession
 from cli.show.progress import print_progress_messages
 from cli.show.prompt import confirm, is_interactive
-from cli.show.table import print_wrapped_table
+from cli.show.wrapped_table import print_wrapped_table
 from cli.stack.confirm.announce import announce_remote_target
 from common.notation.pairs import collect_credentials
 from common.protocol.cluster_recovery import RECOVER_PATH, PlannedVolume, RecoverRequest, RecoverySummary

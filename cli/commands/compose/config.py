@@ -12,7 +12,7 @@ import click
 import yaml
 
 from cli.api.errors import CliError
-from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectLoader
 from cli.compose.render import render_compose_sections
 from cli.flags.command import ShoalCommand
@@ -21,13 +21,17 @@ from cli.image_digest import resolve_image_digest
 from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.table import render_table
+from cli.stack.build.config import check_build_keys
 from cli.stack.checkout.shared_images import built_image_name, find_image_building_services, normalize_image_name
 from cli.stack.checkout.variables import with_stored_variables
 from cli.stack.options import project_options_from
+from common.compose.names import Sections
+from common.compose.project import translate_project
 from common.compose.used_resources import find_used_resources
 from common.compose.values import as_str_list
 from common.composefile.interpolate import describe_variables
-from common.composefile.normalize import normalize_project
+from common.composefile.jobs import JOBS_KEY
+from common.composefile.normalize import apply_profiles, normalize_project
 
 _UNHASHED_KEYS = ("build", "depends_on", "develop", "profiles", "pull_policy", "scale")  # as in Compose
 
@@ -87,7 +91,7 @@ def config(session: CliSession, /, **params: Any) -> None:
     """Contacts the daemon only for --stored and for digests. `shoal plan` also checks the project against the cluster."""
     flags = read_options(_ConfigFlags, params)
     hashed = flags.hashed.split(",") if flags.hashed and flags.hashed != "*" else []
-    loader = ProjectLoader(project_options_from(session, {"names": (*flags.names, *hashed)}))
+    loader = ProjectLoader(project_options_from(session, {"names": (*flags.names, *hashed)})).with_manual_jobs()
     if flags.stored:
         loader = with_stored_variables(session.client, loader)
 
@@ -110,21 +114,40 @@ def _load(loader: ProjectLoader, flags: _ConfigFlags) -> ComposeProject:
         return loader.load_uninterpolated()
     project = loader.load(checks_dependencies=not flags.no_consistency)
     if not flags.no_consistency:
-        _normalize_services(project, flags)
+        _check_translation(project, flags)
     return project
 
 
-def _normalize_services(project: ComposeProject, flags: _ConfigFlags) -> Mapping[str, dict[str, Any]]:
-    """Return the services as a deploy would send them. Raises CliError if one is invalid."""
+def _check_translation(project: ComposeProject, flags: _ConfigFlags) -> None:
+    """Raise CliError for the keys and values that the managers would reject, except those that stored variables may correct."""
+    sections = _normalize(project, flags)
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        for name, service in sections["services"].items():
+            check_build_keys(service.get("build"), f"services.{name}.build")
+
+    services = {
+        name: {**service, "image": built_image_name(project, name)} if service.get("build") else service
+        for name, service in sections["services"].items()
+    }
+    errors = translate_project(project.name, {**sections, "services": services}).errors
+    if not flags.stored:
+        errors = [error for error in errors if not project.compose.has_unset_variable(error.where)]
+    raise_compose_errors(errors, project.compose, EXIT_INVALID_COMPOSE)
+
+
+def _normalize(project: ComposeProject, flags: _ConfigFlags) -> Sections:
+    """Return the project as a deploy would send it. Raises CliError if it is invalid."""
     compose = project.compose
     if flags.no_env_resolution:
         services = {name: {**service, "env_file": []} for name, service in compose["services"].items()}
         compose = compose.with_services(services)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
-        return normalize_project(compose)["services"]
+        return normalize_project(compose)
 
 
 def _format_project(session: CliSession, project: ComposeProject, flags: _ConfigFlags) -> str:
+    if not project.only:
+        project = project._replace(compose=project.compose.with_manual_jobs(_list_enabled_jobs(project)))
     selected = {name: project.compose["services"][name] for name in project.only or project.compose["services"]}
     pinned = {}
     if flags.resolve_image_digests or flags.lock_image_digests:
@@ -138,9 +161,28 @@ def _format_project(session: CliSession, project: ComposeProject, flags: _Config
 
     as_json = flags.form == "json"
     if flags.lock_image_digests:
-        return render_compose_sections({"services": pinned}, as_json=as_json)
-    sections = {**project.compose.sections, "services": selected}
+        return render_compose_sections(_split_jobs(project, pinned), as_json=as_json)
+    jobs = project.compose.jobs
+    written = {name: jobs[name].definition | pinned.get(name, {}) for name in selected if name in jobs}
+    sections = {**project.compose.sections, **_split_jobs(project, selected | written)}
     return render_compose_sections(sections, name=project.name, interpolated=not flags.no_interpolate, as_json=as_json)
+
+
+def _list_enabled_jobs(project: ComposeProject) -> list[str]:
+    compose = project.compose
+    profiles = ",".join(project.options.profiles) or compose.env.get("COMPOSE_PROFILES", "")
+    jobs = compose.with_services({name: job.service for name, job in compose.jobs.items()})
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
+        enabled, _ = apply_profiles(jobs, profiles, checks_dependencies=False)
+    return [*enabled["services"]]
+
+
+def _split_jobs(project: ComposeProject, entries: Mapping[str, dict[str, Any]]) -> Sections:
+    jobs = project.compose.jobs
+    return {
+        "services": {name: entry for name, entry in entries.items() if name not in jobs},
+        JOBS_KEY: {name: entry for name, entry in entries.items() if name in jobs},
+    }
 
 
 def _list_requested(
@@ -149,7 +191,7 @@ def _list_requested(
     """Return the lines of the list that the flags select, or None if they select the whole project."""
     compose = project.compose
     if flags.services:
-        return selected
+        return [name for name in selected if name not in compose.jobs]
     if flags.volumes:
         return compose["volumes"]
     if flags.networks:
@@ -161,7 +203,7 @@ def _list_requested(
     if flags.environment:
         return [f"{name}={value}" for name, value in sorted(compose.env.items())]
     if flags.hashed is not None:
-        services = _normalize_services(project, flags)
+        services = _normalize(project, flags)["services"]
         return [f"{name} {_hash_service(services[name])}" for name in sorted(project.options.services or selected)]
     return [] if flags.models else None
 
@@ -197,7 +239,7 @@ def _pin_images(
 
 def _format_variables(loader: ProjectLoader, form: str | None) -> str:
     compose = loader.read_uninterpolated()
-    variables = sorted(describe_variables([compose.sections, compose.extension]))
+    variables = sorted(describe_variables([compose.with_manual_jobs(compose.jobs).sections, compose.extension]))
     if form is None:
         rows = [[each.name, str(each.is_required).lower(), each.default, each.alternate] for each in variables]
         return "\n".join(render_table([["NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE"], *rows])) + "\n"

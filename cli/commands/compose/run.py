@@ -40,8 +40,9 @@ from cli.stack.run.stale_image import check_stale_image
 from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from cli.terminal.attached import AttachOptions
 from common.compose.values import as_key_value_map, as_labels
-from common.composefile.bind_mounts import first_relative_bind_source
+from common.composefile.bind_mounts import first_relative_bind_source, may_have_files_elsewhere
 from common.composefile.env_files import resolve_environment
+from common.composefile.jobs import list_jobs_to_run
 from common.notation.pairs import collect_environment
 from common.one_off import COPIES_FILES_LABEL
 
@@ -50,26 +51,26 @@ if TYPE_CHECKING:
 
 
 class _OneOffFlags(NamedTuple):
-    build: bool
-    cap_add: Sequence[str]
-    cap_drop: Sequence[str]
-    container_name: str
-    detach: bool
-    entrypoint: str | None
-    env: Sequence[str]
-    env_from_file: Sequence[str]
-    interactive: bool
-    label: Sequence[str]
-    no_deps: bool
-    publish: Sequence[str]
-    pull: str | None
-    service_ports: bool
-    use_aliases: bool
-    user: str | None
-    volume: Sequence[str]
-    words: Sequence[str]
-    workdir: str | None
-    yes: bool
+    build: bool = False
+    cap_add: Sequence[str] = ()
+    cap_drop: Sequence[str] = ()
+    container_name: str = ""
+    detach: bool = False
+    entrypoint: str | None = None
+    env: Sequence[str] = ()
+    env_from_file: Sequence[str] = ()
+    interactive: bool = False
+    label: Sequence[str] = ()
+    no_deps: bool = False
+    publish: Sequence[str] = ()
+    pull: str | None = None
+    service_ports: bool = False
+    use_aliases: bool = False
+    user: str | None = None
+    volume: Sequence[str] = ()
+    words: Sequence[str] = ()
+    workdir: str | None = None
+    yes: bool = False
 
 
 @click.command(
@@ -129,6 +130,29 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     project, node = load_current_project(session, [name]), DeployTargetNode(session.client)
     announce_remote_target(session, "Stack", project.name)
     [name] = project.options.services
+    for job in _list_required_jobs(project, name, flags):
+        echo(f"Running job {job}, which {name} depends on", err=True)
+        required = load_current_project(session, [job])
+        defaults = _OneOffFlags(build=flags.build, yes=flags.yes)
+        if code := _run_one_off(session, node, required, defaults, AttachOptions(stdin=False, tty=False)):
+            raise CliError(f"job {job} exited with code {code}, so {name} was not run", code)
+    if code := _run_one_off(session, node, project, flags, streams):
+        raise SilentExit(code)
+
+
+def _list_required_jobs(project: ComposeProject, name: str, flags: _OneOffFlags) -> list[str]:
+    """Return the jobs to run before `name`. Raises CliError if one of them, or `name`, must not be run manually."""
+    if name not in project.compose.jobs:
+        return []
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        return list_jobs_to_run(project.compose.jobs, name, with_dependencies=not flags.no_deps)[:-1]
+
+
+def _run_one_off(
+    session: CliSession, node: DeployTargetNode, project: ComposeProject, flags: _OneOffFlags, streams: AttachOptions
+) -> int:
+    """Run the project's selected service once. Return its exit code, or 0 once it has started in the background."""
+    [name] = project.options.services
     project = project._replace(keeps_deployed_files=True, is_confirmed=flags.yes)
     one_off = _with_overrides(project, name, flags, streams)
     if flags.pull:  # not for the dependencies, which a different policy would restart
@@ -146,9 +170,10 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     print_plan_notes(plan)
     job = next(step["Name"] for step in plan["Steps"] if step["Kind"] == "service")
     if not flags.detach:
-        raise SilentExit(run_attached_one_off(session.client, job, streams, files))
+        return run_attached_one_off(session.client, job, streams, files)
     wait_for_one_off_task(session.client, job, "running", "complete")
     print(job)
+    return 0
 
 
 def _deploy(node: DeployTargetNode, project: ComposeProject, one_off: ComposeProject, flags: _OneOffFlags) -> Plan:
@@ -230,7 +255,8 @@ def _resolve_volume_options(
     compose = project.compose
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
         is_remote = not node.sees_project_files(compose) or node.receives_project_paths(project.name, compose)
-        is_bound_to_node = node.is_only_node or bool(first_relative_bind_source(name, compose))
+        is_pinned = bool(first_relative_bind_source(name, compose)) and not may_have_files_elsewhere(name, compose)
+        is_bound_to_node = node.is_only_node or is_pinned
         mounts = RunMounts(project, name, runs_here=is_bound_to_node and not is_remote)
         mounts.add_all(options)
     for note in mounts.notes:

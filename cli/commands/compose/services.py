@@ -13,7 +13,7 @@ from cli.api.urls import object_path
 from cli.commands.stack.logs import is_search, print_service_logs
 from cli.consent import yes_option
 from cli.flags.command import ShoalCommand
-from cli.flags.logs import log_options
+from cli.flags.logs import build_log_query, log_options
 from cli.flags.shared import stop_timeout_option
 from cli.names.actions import request_start, restart_services_in_order, start_services_and_wait, stop_services_and_wait
 from cli.names.arguments import names_argument
@@ -45,11 +45,11 @@ _services_argument = names_argument("SERVICE", required=False)
 @_services_argument
 @click.pass_obj
 def logs(
-    session: CliSession, /, names: tuple[str, ...], index: int, no_color: bool, no_log_prefix: bool, **query: Any
+    session: CliSession, /, names: tuple[str, ...], index: int, no_color: bool, no_log_prefix: bool, **options: Any
 ) -> None:
     if no_color:
         os.environ["NO_COLOR"] = "1"
-    query = {"stdout": True, "stderr": True, **query}
+    query = build_log_query(options)
     if index:
         _print_replica_logs(session, names, index, query, prefix=not no_log_prefix)
         return

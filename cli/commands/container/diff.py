@@ -17,5 +17,5 @@ _CHANGE_LETTERS = {0: "C", 1: "A", 2: "D"}
 @click.pass_obj
 def diff(session: CliSession, name: str) -> None:
     """Each line starts with A (added), C (changed) or D (deleted)."""
-    for change in session.client.get(object_path("containers", name, "changes")) or []:
-        print(_CHANGE_LETTERS[change["Kind"]], change["Path"])
+    changes = session.client.get(object_path("containers", name, "changes")) or []
+    print("".join(f"{_CHANGE_LETTERS[change['Kind']]} {change['Path']}\n" for change in changes), end="")

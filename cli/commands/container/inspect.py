@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from cli.api.urls import object_path
+from cli.api.urls import object_path, with_query
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option
 from cli.names.arguments import names_argument
@@ -20,4 +20,8 @@ from cli.show.objects import print_objects
 @names_argument("CONTAINER")
 @click.pass_obj
 def inspect(session: CliSession, form: str, sizes: bool, names: tuple[str, ...]) -> None:
-    print_objects(names, lambda n: session.client.get(object_path("containers", n, "json"), size=sizes or None), form)
+    def target(name: str) -> str:
+        return with_query(object_path("containers", name, "json"), {"size": sizes or None})
+
+    client = session.client
+    print_objects(client.read_ahead(names, target), lambda name: client.get(target(name)), form)

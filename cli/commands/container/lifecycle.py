@@ -1,4 +1,7 @@
-"""Implements the container lifecycle commands: stop, restart, kill, pause, unpause, wait, rename and rm."""
+"""Implements the container lifecycle commands: stop, restart, kill, pause, unpause, wait, rename and rm.
+
+Only services need the compose parser, so it is imported on demand.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,6 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
-from cli.compose.find import ComposeProjectOptions, ProjectLoader
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import stop_timeout_option
@@ -22,8 +24,7 @@ from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
 from cli.stack.arguments import project_targets_argument, targets_argument
 from cli.stack.confirm.announce import announce_remote_target
-from cli.stack.undeployed_files import warn_about_undeployed_files
-from common.compose.names import STACK_LABEL
+from common.compose.labels import STACK_LABEL
 from common.compose.service_names import CONTAINER_NUMBER_LABEL
 
 if TYPE_CHECKING:
@@ -60,6 +61,7 @@ def apply_to_current_project(session: CliSession, action: Callable[[ServiceSelec
 
 
 def _select_restart_dependents(session: CliSession, services: list[Service]) -> Iterator[Service]:
+    from cli.compose.find import ComposeProjectOptions, ProjectLoader
     from cli.stack.service_selection import ServiceSelector
 
     for stack in set(map(service_stack_name, services)) - {""}:
@@ -72,6 +74,7 @@ def select_matched_to_start(client: DaemonClient, match: ServiceOrStackMatch) ->
     """Return the named service, or those that the named stack starts with the profiles of its last deploy."""
     if not match.stack:
         return match.services
+    from cli.compose.find import ComposeProjectOptions, ProjectLoader
     from cli.stack.service_selection import ServiceSelector
 
     loader = ProjectLoader(ComposeProjectOptions(name=match.stack))
@@ -138,6 +141,9 @@ def restart(session: CliSession, signal: str | None, timeout: int | None, names:
     client = session.client
 
     def restart_services(services: list[Service], *, dependents: Iterable[Service] = ()) -> None:
+        from cli.compose.find import ComposeProjectOptions
+        from cli.stack.undeployed_files import warn_about_undeployed_files
+
         restart_services_in_order(client, services, timeout, signal, dependents=dependents)
         warn_about_undeployed_files(client, ComposeProjectOptions(), services)
 

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from cli.api.errors import ApiError, CliError, StackNotDeployed
 from cli.api.urls import object_path
 from cli.flags.command import ShoalCommand
-from cli.flags.logs import log_options
+from cli.flags.logs import build_log_query, log_options
 from cli.names.arguments import names_argument, project_name_option, qualify_name
 from cli.names.containers import resolve_services, run_on_container_or_services
 from cli.names.services import ServiceOrStackMatch, local_project_name
 from cli.session import CliSession, ProjectFlags
+from cli.show.log_search import check_context_support
 from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
 
 
@@ -23,6 +26,7 @@ from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
         "shoal logs --since 10m shop_web",
         "shoal logs -f shop",
         "shoal logs --since 3d --grep 'timeout|refused'",
+        "shoal logs --since 12h --grep KeyError -B 20 web",
     ],
 )
 @click.option("--details", is_flag=True, help="Show extra details provided by the log driver")
@@ -30,33 +34,12 @@ from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
 @project_name_option
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
 @click.pass_obj
-def logs(
-    session: CliSession,
-    details: bool,
-    follow: bool,
-    grep: str | None,
-    since: str | None,
-    tail: str,
-    timestamps: bool,
-    until: str | None,
-    project: str,
-    names: tuple[str, ...],
-) -> None:
+def logs(session: CliSession, /, project: str, names: tuple[str, ...], **options: Any) -> None:
     """Without a name, shows the logs of the project in the current directory.
 
     With --since, --until or --grep, the logs of a stack or service include those of its removed tasks.
     """
-    query = {
-        "stdout": True,
-        "stderr": True,
-        "follow": follow,
-        "grep": grep,
-        "tail": tail,
-        "timestamps": timestamps,
-        "details": details,
-        "since": since,
-        "until": until,
-    }
+    query = build_log_query(options)
     client = session.client
     session.project_flags = ProjectFlags(project=project)
     names = tuple(qualify_name(project, name) for name in names)
@@ -64,8 +47,9 @@ def logs(
     def print_container_logs(name: str) -> None:
         tty = client.get(object_path("containers", name, "json"))["Config"]["Tty"]
         with client.stream("GET", object_path("containers", name, "logs"), query=query) as response:
-            if grep and "shoal-filtered" not in response.headers:  # Docker Engine ignores the parameter
+            if query["grep"] and "shoal-filtered" not in response.headers:  # Docker Engine ignores the parameter
                 raise CliError("--grep requires a Shoal daemon")
+            check_context_support(query, response.headers)
             copy = copy_raw_to_stdout if tty else demux_frames_to_stdio
             copy(response.chunks())
 

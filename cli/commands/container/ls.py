@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import sys
-import time
-from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -20,7 +18,7 @@ from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.node_scope import print_single_node_hint
 from cli.show.ports import format_container_ports
-from cli.show.units import ellipsize, format_age, format_rfc3339, short_id
+from cli.show.units import ellipsize, format_age, format_local_time, format_rfc3339, short_id
 from cli.stack.arguments import targets_argument
 from common.text.sizes import format_size
 
@@ -151,13 +149,6 @@ def container_list_columns(trunc: bool, *, digests: bool = True) -> Columns:
         ),
         "Networks": ("NETWORKS", lambda c: ",".join((c.get("NetworkSettings") or {}).get("Networks") or {})),
     }
-
-
-def format_local_time(timestamp: float) -> str:
-    return (
-        datetime.fromtimestamp(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S %z ")
-        + time.localtime(timestamp).tm_zone
-    )
 
 
 def _format_image(image: str, digests: bool) -> str:

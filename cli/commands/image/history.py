@@ -5,14 +5,13 @@ from __future__ import annotations
 import click
 
 from cli.api.urls import image_api_path
-from cli.commands.container.ls import format_local_time
 from cli.commands.image.ls import raw_image_fields
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_trunc_option, quiet_option
 from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
-from cli.show.units import ellipsize, format_age, short_id
+from cli.show.units import ellipsize, format_age, format_local_time, short_id
 from common.text.sizes import format_size
 
 DEFAULT_COLUMNS = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]

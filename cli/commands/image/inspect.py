@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import click
 
 from cli.api.urls import image_api_path
@@ -17,4 +19,6 @@ from cli.show.objects import print_objects
 @names_argument("IMAGE")
 @click.pass_obj
 def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
-    print_objects(names, lambda n: session.client.get(image_api_path(n, "json")), form)
+    client = session.client
+    target = partial(image_api_path, action="json")
+    print_objects(client.read_ahead(names, target), lambda name: client.get(target(name)), form)

@@ -7,12 +7,11 @@ from typing import Any
 
 import click
 
-from cli.commands.container.ls import format_local_time
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
-from cli.show.units import format_age, format_rfc3339, short_id
+from cli.show.units import format_age, format_local_time, format_rfc3339, short_id
 from common.notation.references import split_image_reference
 from common.text.sizes import format_size
 

@@ -67,7 +67,7 @@ def update(
 
 def _fetch_drain_warnings(client: DaemonClient, name: str) -> list[str]:
     try:
-        return fetch_node_data(client, fetch_node(client, name)["ID"], images=False).platform_stops
+        return fetch_node_data(client, fetch_node(client, name)["ID"], images=False).drain_stops
     except ApiError:  # Docker Engine lacks the endpoint, and the update reports any other cause
         return []
 

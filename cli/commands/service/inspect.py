@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import click
 
+from cli.api.urls import object_path
 from cli.commands.service.ls import service_image_name, service_mode
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option
@@ -38,7 +40,10 @@ def inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]
     def fetch(name: str) -> Any:
         return fetch_service(session.client, name, explain=pretty or None)
 
-    print_objects(names, fetch, form, summary if pretty else None)
+    if pretty:
+        print_objects(names, fetch, summary=summary)
+    else:
+        print_objects(session.client.read_ahead(names, partial(object_path, "services")), fetch, form)
 
 
 def format_service_pretty(service: dict[str, Any]) -> Iterator[str]:

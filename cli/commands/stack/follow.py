@@ -49,6 +49,9 @@ if TYPE_CHECKING:
     help="Send your stored credentials for this registry to the stack's services",
 )
 @click.option(
+    "--admin", is_flag=True, help="Give commits the admin role, so that anyone who can push controls the cluster"
+)
+@click.option(
     "--branch", default="", metavar="NAME", help="Branch to deploy (default: the repository's default branch)"
 )
 @click.option("--every", type=DURATION, help="How often to poll for new commits (default 1m)")
@@ -83,6 +86,7 @@ if TYPE_CHECKING:
 def follow(
     session: CliSession,
     registries: Sequence[str],
+    admin: bool,
     branch: str,
     every: int | None,
     path: str | None,
@@ -104,8 +108,11 @@ def follow(
         raise click.UsageError("specify either a repository or --stop STACK")
     if user == "":
         raise click.UsageError("--user is empty: name a deploy user")
+    if user and admin:
+        raise click.UsageError("--user and --admin cannot be combined: choose one role for the commits")
     if stop:
         ignored = {
+            "--admin": admin,
             "--registry-auth": registries,
             "--branch": branch,
             "--project-name": project not in ("", stop),
@@ -120,6 +127,8 @@ def follow(
     request: dict[str, Any] = {"URL": repository}
     request |= {key: value for key, value in (("Branch", branch), ("Secret", secret), ("User", user)) if value}
     request |= {key: value for key, value in (("Every", every), ("Timeout", timeout)) if value is not None}
+    if admin:
+        request["Role"] = "admin"
     if path is not None:
         request |= {"Path": path, "ExplicitPath": True}
     headers = {"X-Registry-Config": encode_auth_header(_require_credentials(registries))} if registries else {}

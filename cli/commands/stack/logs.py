@@ -13,7 +13,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path, stack_api_path
 from cli.flags.command import ShoalCommand
-from cli.flags.logs import log_options
+from cli.flags.logs import build_log_query, log_options
 from cli.names.services import Service, ServiceOrStackMatch, has_tty
 from cli.session import CliSession
 from cli.show.logs import stream_logs
@@ -30,10 +30,10 @@ SEARCH_PATH = "/shoal/v1/cluster/logs"
 @log_options
 @stack_argument()
 @click.pass_obj
-def logs(session: CliSession, /, name: str, **query: Any) -> None:
+def logs(session: CliSession, /, name: str, **options: Any) -> None:
     """Lines from all services are merged in chronological order."""
+    query = build_log_query(options)
     services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-    query = {"stdout": True, "stderr": True, **query}
     if services:
         print_service_logs(session.client, ServiceOrStackMatch(services, name), query)
     else:

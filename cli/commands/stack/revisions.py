@@ -79,6 +79,7 @@ def rollback(
     if to is None and not dry_run:
         planned: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), {**query, "dry-run": True}))
         require_consent(_describe_reset_variables(planned), yes=yes)
+        query["plan"] = planned.get("ID")
     plan: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
     print_plan_notes(plan)
     print(*format_deploy_plan(plan if show_values else mask_plan_values(plan, stored.values())), sep="\n")

@@ -159,7 +159,7 @@ def _node_options() -> Sequence[Decorator]:
 @request_field_flag(
     "ForceNewCluster", "--force-new-cluster", help="Create a new single-manager cluster from this node's current state"
 )
-@encryption_option("default off")
+@encryption_option("default on with a public address")
 @swarm_spec_options("Spec.")
 @root_ca_options("Spec.")
 @click.pass_obj
@@ -182,6 +182,8 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
     if is_development_node(session.client.get("/info")):
         print("This is a development node, so no other node can join it.")
     else:
+        if swarm.get("DataPathEncryption"):
+            print("Overlay traffic is encrypted: allow WireGuard's port (default 51820/udp) between the nodes.\n")
         token = swarm["JoinTokens"]["Worker"]
         print("To add a worker to this swarm, run the following command:\n")
         print(f"    shoal swarm join --token {token} {manager_address(session)}\n")

@@ -6,7 +6,7 @@ import os
 
 import click
 
-from cli.api.connection import connect_to_daemon
+from cli.api.connect import connect_to_daemon
 from cli.contexts import DEFAULT_CONTEXT
 from cli.endpoint import resolve_daemon_endpoint
 from cli.flags.command import ShoalCommand

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from common.responses.doctor import CheckupJson, DoctorFindingJson
 
 CHECKUP_PATH = "/shoal/v1/checkup"
+REPAIR_PATH = "/shoal/v1/repair"
 FINDING_COLUMNS: ColumnsOf[DoctorFindingJson] = {
     "Level": ("LEVEL", lambda one: one["level"]),
     "Node": ("NODE", lambda one: one["node"]),
@@ -49,7 +50,7 @@ def doctor(session: CliSession, repair: bool, form: str) -> None:
     Findings are listed by severity, each with a suggested fix. Exits with 1 if there are errors; warnings and checks that could not
     run do not affect the exit code.
     """
-    report: CheckupJson = session.client.post(CHECKUP_PATH, {"Repair": repair})
+    report: CheckupJson = session.client.post(REPAIR_PATH if repair else CHECKUP_PATH, {})
     if form:
         print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     else:

@@ -40,7 +40,7 @@ T = TypeVar("T")
     help="Show events since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m)",
 )
 @click.option("--until", type=TIMESTAMP, help="Stream events until a timestamp or a relative time")
-@click.option("--audit", is_flag=True, help="Show the audit log: each change to the cluster, with its user and origin")
+@click.option("--audit", is_flag=True, help="Show the audit log: each change and access, with its user and origin")
 @click.pass_obj
 def events(
     session: CliSession, filters: dict[str, list[str]], form: str, since: str | None, until: str | None, audit: bool

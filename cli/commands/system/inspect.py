@@ -9,7 +9,7 @@ import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.api.urls import image_api_path, object_path
+from cli.api.urls import image_api_path, object_path, with_query
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option
 from cli.names.arguments import names_argument
@@ -44,7 +44,14 @@ _NOT_FOUND_STATUSES = (404, 400, 406, 503)  # unknown name, or the node is not i
 @click.pass_obj
 def inspect(session: CliSession, form: str, sizes: bool, kind: str | None, names: tuple[str, ...]) -> None:
     kinds = [kind] if kind else list(_PATH_BUILDERS)
-    print_objects(names, lambda n: _find_by_any_name(session.client, n, kinds, sizes), form)
+    client = session.client
+    prefetched = client.read_ahead(names, lambda name: _build_target(kinds[0], name, sizes))
+    print_objects(prefetched, lambda name: _find_by_any_name(client, name, kinds, sizes), form)
+
+
+def _build_target(kind: str, name: str, sizes: bool) -> str:
+    query = {"size": True} if sizes and kind == "container" else {}
+    return with_query(_PATH_BUILDERS[kind](name), query)
 
 
 def _find_by_any_name(client: DaemonClient, name: str, kinds: list[str], sizes: bool) -> Any:
@@ -61,9 +68,8 @@ def _find_by_any_name(client: DaemonClient, name: str, kinds: list[str], sizes: 
 def _find_object(client: DaemonClient, name: str, kinds: list[str], sizes: bool) -> Any:
     """Return the first object with this name. If only one kind is searched, its error is raised unchanged."""
     for kind in kinds:
-        query = {"size": True} if sizes and kind == "container" else {}
         try:
-            return client.get(_PATH_BUILDERS[kind](name), **query)
+            return client.get(_build_target(kind, name, sizes))
         except ApiError as error:
             if error.status not in _NOT_FOUND_STATUSES or len(kinds) == 1:
                 raise

@@ -26,11 +26,13 @@ from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.progress import print_progress_messages
 from cli.show.tasks import IdToNameResolver
 from cli.show.units import format_timestamp_age
+from cli.show.unreachable import warn_about_unreachable_nodes
 from cli.stack.confirm.announce import announce_remote_target
 from common.specs.inner_volumes import describe_missed_paths
+from common.text.sizes import format_size
 
 if TYPE_CHECKING:
-    from common.responses.backups import BackupSnapshotJson
+    from common.responses.backups import BackupListingJson, BackupSnapshotJson
 
 VOLUMES_PATH = "/shoal/v1/volumes"
 key_file_option = click.option(
@@ -52,10 +54,12 @@ def read_backup_key_file(file: str) -> dict[str, str]:
     return {"Key": key} if key else {}
 
 
-def _list_snapshots(session: CliSession, source: dict[str, str], volume: str) -> list[BackupSnapshotJson]:
-    """`source` holds the request's fields that select the repository."""
-    snapshots: list[BackupSnapshotJson] = session.client.post(f"{VOLUMES_PATH}/snapshots", {**source, "Volume": volume})
-    return snapshots
+def _list_snapshots(session: CliSession, source: dict[str, str], volume: str) -> BackupListingJson:
+    """`source` holds the request's fields that select the repository. The previous release responds with a bare list."""
+    response: BackupListingJson | list[BackupSnapshotJson] = session.client.post(
+        f"{VOLUMES_PATH}/snapshots", {**source, "Volume": volume}, nodes=True
+    )
+    return {"Snapshots": response, "Unreachable": []} if isinstance(response, list) else response
 
 
 def resolve_backed_up_volume(session: CliSession, source: dict[str, str], name: str) -> str:
@@ -64,7 +68,7 @@ def resolve_backed_up_volume(session: CliSession, source: dict[str, str], name: 
     def has_backups(volume: str) -> bool:
         if volume.startswith((".", "~")):  # a project path, which saves a slow request
             return False
-        return bool(source["Target"] and _list_snapshots(session, source, volume))
+        return bool(source["Target"] and _list_snapshots(session, source, volume)["Snapshots"])
 
     return resolve_volume_name(session.client, name, has_backups)
 
@@ -127,10 +131,11 @@ COLUMNS: ColumnsOf[BackupSnapshotJson] = {
     "Node": ("NODE", lambda s: escape_control_chars(s["Node"])),
     "Time": ("TIME", lambda s: s["Time"][:19] + "Z"),
     "Age": ("AGE", lambda s: format_timestamp_age(s["Time"])),
+    "Size": ("SIZE", lambda s: "" if (size := s.get("Size")) is None else format_size(size, 3)),
     "Lineage": ("LINEAGE", lambda s: s.get("Lineage", "")[:8]),
     "Epoch": ("EPOCH", lambda s: str(s.get("Epoch") or "")),
 }
-DEFAULT_COLUMNS = ("ID", "Volume", "Hostname", "Time", "Age")
+DEFAULT_COLUMNS = ("ID", "Volume", "Hostname", "Time", "Age", "Size")
 
 
 @click.command(cls=ShoalCommand, usage="TARGET [VOLUME]", examples=["shoal volume snapshots /mnt/backups data"])
@@ -143,9 +148,13 @@ DEFAULT_COLUMNS = ("ID", "Volume", "Hostname", "Time", "Age")
 @click.pass_obj
 def snapshots(session: CliSession, target: str, volume: str, form: str, on: str, key_file: str, quiet: bool) -> None:
     source = {"Target": target, "On": on, **read_backup_key_file(key_file)}
-    rows = _list_snapshots(session, source, volume)
+    listing = _list_snapshots(session, source, volume)
+    rows = listing["Snapshots"]
     if volume and not rows:
         rows = _list_snapshots_by_short_name(session, source, volume)
+    warn_about_unreachable_nodes("backups", listing["Unreachable"])
+    if listing["Unreachable"] and not rows:
+        raise CliError("no backups were found, but those nodes may have some: try again when they respond")
 
     names = IdToNameResolver(session.client)
     columns: ColumnsOf[BackupSnapshotJson] = {
@@ -162,7 +171,7 @@ def snapshots(session: CliSession, target: str, volume: str, form: str, on: str,
         shown,
         form=form,
         quiet="ID" if quiet else "",
-        raw=raw_fields(Time="Time", Epoch="Epoch"),
+        raw=raw_fields(Time="Time", Epoch="Epoch", Size="Size"),
         minor=("Age",),
     )
     _warn_about_missed_paths(rows)
@@ -182,13 +191,14 @@ def _warn_about_missed_paths(rows: Sequence[BackupSnapshotJson]) -> None:
 
 def _list_snapshots_by_short_name(session: CliSession, source: dict[str, str], given: str) -> list[BackupSnapshotJson]:
     """Return the snapshots of the local project's volume, or explain on stderr why there are none."""
-    backed_up = sorted({row["Volume"] for row in _list_snapshots(session, source, "")})
+    listing = _list_snapshots(session, source, "")
+    backed_up = sorted({row["Volume"] for row in listing["Snapshots"]})
     name = given
     with suppress(ApiError):  # an unknown volume is not an error here
         name = resolve_volume_name(session.client, name, lambda volume: volume in backed_up)
-    if name != given and (rows := _list_snapshots(session, source, name)):
+    if name != given and (rows := _list_snapshots(session, source, name)["Snapshots"]):
         return rows
-    if backed_up:
+    if backed_up and not listing["Unreachable"]:
         echo(escape_control_chars(f"Volume {name} has no backups. These have: {', '.join(backed_up)}"), err=True)
     return []
 

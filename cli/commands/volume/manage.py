@@ -19,18 +19,25 @@ from cli.flags.shared import filter_option, force_option, format_option, list_fo
 from cli.flags.types import DRIVER_OPTION, LABEL
 from cli.names.arguments import complete_argument, names_argument
 from cli.names.removal import remove_by_any_name
-from cli.names.volumes import fetch_cluster_volumes, resolve_volume_name
+from cli.names.volumes import fetch_cluster_volumes, list_standalone_containers, resolve_volume_name, survey_volumes
 from cli.session import CliSession
 from cli.show.listing import Columns, ColumnsOf, format_labels, print_list
 from cli.show.node_scope import print_single_node_hint
 from cli.show.objects import print_objects, remove_each
 from cli.show.prompt import confirm, is_interactive
 from cli.show.units import format_timestamp_age
+from cli.show.unreachable import warn_about_unreachable_nodes
 from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 if TYPE_CHECKING:
-    from common.responses.volumes import ClusterVolumeJson, VolumeNodeJson, VolumeReplicaJson
+    from common.responses.volumes import (
+        ClusterVolumeJson,
+        PendingRemovalJson,
+        SurveyedVolumeJson,
+        VolumeNodeJson,
+        VolumeReplicaJson,
+    )
 
 CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"
 
@@ -70,15 +77,16 @@ def ls(
     if cluster:
         if filters:
             raise click.UsageError("--filter cannot be combined with --cluster")
-        rows: list[ClusterVolumeJson] = session.client.get(f"/{CLUSTER_VOLUMES_PATH}")
+        survey = survey_volumes(session.client, sizes=not quiet)
+        rows = [volume for volume in survey["Volumes"] if not volume.get("Anonymous")]
         visible = [
             name
-            for name in CLUSTER_COLUMNS
-            if name in _REQUIRED_COLUMNS or any(CLUSTER_COLUMNS[name][1](v) for v in rows)
+            for name in SURVEY_COLUMNS
+            if name in _REQUIRED_COLUMNS or any(SURVEY_COLUMNS[name][1](v) for v in rows)
         ]
         print_list(
             rows,
-            CLUSTER_COLUMNS,
+            SURVEY_COLUMNS,
             visible,
             form=form,
             quiet="Name" if quiet else "",
@@ -86,6 +94,7 @@ def ls(
             trunc=not no_trunc,
             raw=_raw_cluster_volume,
         )
+        warn_about_unreachable_nodes("volumes", survey["Unreachable"])
         return
     response = session.client.get("/volumes", filters=filters)
     for warning in response.get("Warnings") or []:
@@ -122,6 +131,12 @@ CLUSTER_COLUMNS: ColumnsOf[ClusterVolumeJson] = {
 }
 
 
+SURVEY_COLUMNS: ColumnsOf[SurveyedVolumeJson] = {
+    **CLUSTER_COLUMNS,
+    "Containers": ("CONTAINERS", lambda v: ", ".join(list_standalone_containers(v))),
+}
+
+
 def _backup_status(volume: ClusterVolumeJson) -> Iterator[str]:
     """Yield the backup status, such as "6 hours ago" and the progress of a running backup."""
     if backed_up := volume.get("BackedUp"):
@@ -133,12 +148,16 @@ def _backup_status(volume: ClusterVolumeJson) -> Iterator[str]:
 def _format_replica(replica: VolumeReplicaJson) -> str:
     """Format a replica's status, such as "node2 (40 seconds ago)"."""
     state = [] if replica["State"] == "ready" else [replica["State"]]
+    if replica.get("Outdated"):
+        state.append("outdated")
     return f"{replica['Node']} ({', '.join([*state, format_timestamp_age(replica['Taken']) if replica['Taken'] else 'initial sync'])})"
 
 
 def _volume_notes(volume: ClusterVolumeJson) -> Iterator[str]:
     prefix, losses = f"volume {volume['Name']} ", volume.get("Losses") or ()
     yield from (f"DATA LOSS: {loss['Message'].removeprefix(prefix)}" for loss in losses)
+    if nodes := volume.get("Removing"):
+        yield f"removal pending on {', '.join(nodes)}"
     if revert_to := volume.get("RevertTo"):
         yield f"reverting to {revert_to}"
     elif target := volume.get("Moving"):
@@ -204,7 +223,9 @@ def _naming_other_nodes(client: DaemonClient, name: str, remedy: str) -> Iterato
 def rm(session: CliSession, force: bool, cluster: bool, names: tuple[str, ...]) -> None:
     def remove(name: str) -> None:
         if cluster:
-            session.client.delete(object_path(CLUSTER_VOLUMES_PATH, name))
+            response: PendingRemovalJson | None = session.client.delete(object_path(CLUSTER_VOLUMES_PATH, name))
+            if response:
+                echo(f"WARNING: {response['Pending']}", err=True)
         else:
             with _naming_other_nodes(session.client, name, "add --cluster"):
                 session.client.delete(object_path("volumes", name), force=force)

@@ -61,10 +61,12 @@ class ProjectBases:
         return [self._describe_kept(name, self._used[image_id][base], digest) for base, digest in newer.items()]
 
     def record(self, image_id: str, pushed: Image) -> None:
-        _, digest = pushed
+        name, digest = pushed
+        if self._project.is_upgrade:
+            name = parse_reference(name).name  # the upgrade adds the tag (manager/stacks/deploys/upgrade_image.py)
         if digest and self._facts and (bases := self._used.get(image_id)):
             path = stack_api_path(self._project.name, "images")
-            self._node.client.post(path, {"Images": [*bases.values()]}, image=format_image(pushed), bases=True)
+            self._node.client.post(path, {"Images": [*bases.values()]}, image=format_image((name, digest)), bases=True)
 
     def suggest_upgrade(self, name: str) -> str:
         """Return how to give this build its current bases, without upgrading the stack's other services with data."""

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from cli.api.errors import CliError
 from cli.build.directory import BuildContextDirectory
-from cli.build.dockerfile_scan import DockerfileReferences, may_download, scan_dockerfile
+from cli.build.dockerfile_scan import DockerfileReferences, list_run_networks, may_download, scan_dockerfile
 from cli.build.named_contexts import IMAGE_CONTEXT_PREFIX
 from cli.build.request import BuildSources
 from cli.build.ssh_agents import SshAgent
@@ -27,6 +27,8 @@ from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
 from common.compose.ciphertext import reject_ciphertext
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
+from common.compose.ulimits import translate_ulimits
+from common.compose.unsupported import UNSUPPORTED_BUILD_KEYS, reject_unsupported_keys
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -49,12 +51,14 @@ _QUERY_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "no_cache": ("nocache", as_bool),
     "pull": ("pull", as_bool),
     "cache_from": ("cachefrom", lambda value, where: json.dumps(as_str_list(value, where))),
+    "no_cache_filter": ("nocachefilter", lambda value, where: json.dumps(as_str_list(value, where))),
+    "ulimits": ("ulimits", lambda value, where: json.dumps(translate_ulimits(value, where))),
     "labels": ("labels", lambda value, where: json.dumps(as_labels(value, where))),
     "extra_hosts": ("extrahosts", as_str_list),
 }
-_BUILD_KEYS = (
+BUILD_KEYS = (
     *_QUERY_FIELDS, "context", "dockerfile", "dockerfile_inline", "args", "secrets", "tags", "platforms", "additional_contexts", "ssh",
-    "cache_to", "provenance",
+    "cache_to", "provenance", "sbom", *UNSUPPORTED_BUILD_KEYS,
 )  # fmt: skip
 
 
@@ -87,6 +91,9 @@ class ServiceImageBuild(NamedTuple):
 
     def may_download(self) -> bool:
         return may_download(self._read_dockerfile(), json.loads(self.query["buildargs"]))
+
+    def list_networks(self) -> set[str]:
+        return {self.query.get("networkmode") or "default", *list_run_networks(self._read_dockerfile())}
 
     def _read_dockerfile(self) -> str:
         data = self.sources.inline_dockerfile or b""
@@ -157,8 +164,15 @@ def _with_build_dependencies(builds: Mapping[str, ServiceImageBuild], names: Ite
     return needed
 
 
+def check_build_keys(value: Any, where: str) -> dict[str, Any]:
+    """Return a service's `build` as a map. Raises ComposeError."""
+    config = check_compose_keys(value if isinstance(value, dict) else {"context": value}, BUILD_KEYS, where)
+    reject_unsupported_keys(config, UNSUPPORTED_BUILD_KEYS, where)
+    return config
+
+
 def _parse_build(value: Any, compose: MergedComposeFiles, where: str) -> ServiceImageBuild:
-    config = check_compose_keys(value if isinstance(value, dict) else {"context": value}, _BUILD_KEYS, where)
+    config = check_build_keys(value, where)
     context = as_str(config.get("context"), f"{where}.context") or "."
     remote = not is_local_build_context(context)
     context = context if remote else compose.resolve_path(context)
@@ -193,12 +207,13 @@ def _parse_build(value: Any, compose: MergedComposeFiles, where: str) -> Service
 
 
 def _describe_ignored_settings(config: Mapping[str, Any], where: str) -> Iterator[str]:
-    """Omit an inline cache and disabled provenance, which describe every build."""
+    """Omit an inline cache and disabled attestations, which describe every build."""
     destinations = as_str_list(config.get("cache_to"), f"{where}.cache_to")
     if any("type=inline" not in text.split(",") for text in destinations):
         yield "build.cache_to is ignored, because the build cache stays on the cluster"
-    if str(config.get("provenance") or "false").lower() != "false":
-        yield "build.provenance is ignored, because images get no attestations"
+    for key in ("provenance", "sbom"):
+        if str(config.get(key) or "false").lower() != "false":
+            yield f"build.{key} is ignored, because images get no attestations"
 
 
 def _parse_secret(value: Any, compose: MergedComposeFiles, where: str) -> tuple[str, bytes]:

@@ -6,8 +6,9 @@ from typing import NamedTuple
 
 
 class BuildFlags(NamedTuple):
-    """Holds the command's --build, --no-build and --pull."""
+    """Holds the command's --build, --no-build and --pull. `verifies_unchanged` also builds the images that it keeps."""
 
     build: bool = False
     no_build: bool = False
     pull: str | None = None
+    verifies_unchanged: bool = False

@@ -29,7 +29,9 @@ from cli.stack.build.images import (
     find_latest_builds,
     has_built_image,
     has_local_image,
+    list_target_names,
     target_image_name,
+    verify_project_builds,
 )
 from cli.stack.build.inputs import BuildInputs
 from cli.stack.build.plan import ImagePlan, ProjectImages
@@ -139,6 +141,8 @@ class ChangedImagePlan(ImagePlan):
         }
         remaining = selection.project_without_published_builds()
         built = build_project_images(self._node, remaining, self._lines, selection.inputs, unchanged)
+        if self._flags.verifies_unchanged and unchanged:
+            verify_project_builds(self._node, remaining, self._lines, built, unchanged)
         self._lines.finish()
 
         inputs = {name: selection.record_inputs(name) for name in selection.builds}
@@ -299,14 +303,16 @@ class _ImageSelection:
         if not image or self._flags.build or (policy == "build" and not self._flags.no_build):
             return _Source.BUILD
         target = target_image_name(self._node, self._project, name)
-        if self._node.registry and normalize_image_name(image) == normalize_image_name(target):
+        targets = list_target_names(self._node, self._project, name)
+        if self._node.registry and normalize_image_name(image) in map(normalize_image_name, targets):
             return _Source.BUILD  # only a build publishes this name
 
         always_pulls = policy not in ("", "build", *_LOCAL_POLICIES)
         deployed = self._find_deployed(name)
         if deployed.name == image:
             return self._choose_for_deployed_image(name, target, always_pulls=always_pulls)
-        if not always_pulls and (self._is_build_of(deployed, target) or has_built_image(self._node, target)):
+        runs_build = any(self._is_build_of(deployed, each) for each in targets)
+        if not always_pulls and (runs_build or has_built_image(self._node, target)):
             return _Source.BUILD
         return self._choose_for_new_image(image, policy)
 

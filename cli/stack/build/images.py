@@ -90,6 +90,24 @@ def build_project_images(
     return results
 
 
+def verify_project_builds(
+    node: DeployTargetNode,
+    project: ComposeProject,
+    lines: StatusLines,
+    built: Mapping[str, tuple[str, str]],
+    names: Collection[str],
+) -> None:
+    """Build the images of these services only to see that it works. They keep those in `built`. Raises CliError."""
+    builds = plan_builds(project)
+    platforms = BuildPlatforms(node, project, builds)
+    bases = ProjectBases(node, project, builds, validate_project(node, project, built))
+    images = {name: str(service.get("image") or "") for name, service in project.compose["services"].items()}
+    images |= {name: pin_image(*result) for name, result in built.items()}
+    builder = _ProjectBuilder(node, project, lines, BuildInputs(project, builds), images, "", bases)
+    for name in names:
+        builder.verify(name, platforms.apply(name))
+
+
 def name_unbuilt_images(
     node: DeployTargetNode, project: ComposeProject, names: Iterable[str]
 ) -> dict[str, tuple[str, str]]:
@@ -151,6 +169,10 @@ class _ProjectBuilder:
             tag_image(self.node.client, id, built_image_name(self.project, name))
         self.lines.set_status(name, f"{'pushed' if self.node.registry else 'built'} {image}")
         return result
+
+    def verify(self, name: str, build: ServiceImageBuild) -> None:
+        self._built.clear()  # it has no published result to reuse
+        self._build_once(name, build.with_context_images(self.images), target_image_name(self.node, self.project, name))
 
     def _publish(self, name: str, image: str, id: str) -> tuple[str, str]:
         if self.node.registry:
@@ -298,9 +320,18 @@ def find_latest_build(node: DeployTargetNode, image: str) -> tuple[str, str] | N
 
 def target_image_name(node: DeployTargetNode, project: ComposeProject, service: str) -> str:
     """Return the name of a service's image, with any registry from the compose file replaced by the cluster's."""
+    return _name_target(node, project, service, is_confined=has_confined_images(node, project))
+
+
+def list_target_names(node: DeployTargetNode, project: ComposeProject, service: str) -> list[str]:
+    """Return the target names for the admin role and the deploy role, which can take turns at deploying a stack."""
+    return [_name_target(node, project, service, is_confined=is_confined) for is_confined in (False, True)]
+
+
+def _name_target(node: DeployTargetNode, project: ComposeProject, service: str, *, is_confined: bool) -> str:
     ref = parse_reference(built_image_name(project, service)).with_default_tag()
     path = ref.path.removeprefix("library/") if ref.domain == DEFAULT_DOMAIN else ref.path
-    if has_confined_images(node, project) and not is_stack_repository(path, project.name):
+    if is_confined and not is_stack_repository(path, project.name):
         path = f"{project.name.lower()}/{path}"
     return f"{node.registry}/{path}:{ref.tag}" if node.registry else f"{path}:{ref.tag}"
 
@@ -319,7 +350,9 @@ def _reporting_build_errors(project: ComposeProject, service: str) -> Iterator[N
         if isinstance(error, DockerfileNotFound):
             reason = f"{error.path} does not exist: set build.dockerfile to the path of the Dockerfile"
         raise CliError(
-            project.compose.format_error(ComposeError(f"services.{service}.build", reason)), EXIT_BUILD_FAILED
+            project.compose.format_error(ComposeError(f"services.{service}.build", reason)),
+            EXIT_BUILD_FAILED,
+            code=error.code,
         ) from None
 
 

@@ -13,7 +13,7 @@ from cli.stack.build.platform_choice import PlatformFacts, choose_platform
 from cli.stack.checkout.shared_images import find_builders_by_image, normalize_image_name
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.platform_request import list_constraints
-from common.composefile.bind_mounts import first_relative_bind_source
+from common.composefile.bind_mounts import first_relative_bind_source, may_have_files_elsewhere
 from common.text.platforms import normalize_platform
 
 if TYPE_CHECKING:
@@ -174,7 +174,7 @@ class BuildPlatforms:
 
     def _is_pinned_to_manager(self, name: str) -> bool:
         compose = self._project.compose
-        if not first_relative_bind_source(name, compose):
+        if not first_relative_bind_source(name, compose) or may_have_files_elsewhere(name, compose):
             return False
         return self._node.sees_project_files(compose) and not self._node.receives_project_paths(
             self._project.name, compose

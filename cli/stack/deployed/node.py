@@ -129,7 +129,7 @@ class DeployTargetNode:
         """Return the node's ID and name if the project mounts relative paths and the node has them. Raises ComposeError."""
         has_relative_mounts = any(first_relative_bind_source(name, compose) for name in compose["services"])
         if has_relative_mounts and self.sees_project_files(compose):
-            return LocalNode(self._info["Swarm"]["NodeID"], self._info["Name"])
+            return LocalNode(self._info["Swarm"]["NodeID"], self._info["Name"], has_peers=not self.is_only_node)
         return None
 
     def is_remote_for(self, compose: MergedComposeFiles) -> bool:

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.api.urls import stack_api_path
+from cli.api.urls import stack_api_path, with_query
 from cli.escape import escape_control_chars
 from cli.names.services import Service, compose_service_name
-from cli.names.volumes import find_volume_stack
+from cli.names.volumes import find_volume_stack, survey_volumes
 from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
 from cli.stack.commit.plan import print_plan_notes
@@ -89,10 +89,13 @@ def _remove_within_scope(
 ) -> None:
     if scope is not None:
         body = {**body, "VolumeScope": scope.as_json()}
+    confirmed_id = None
     if prompt:
-        _confirm_volume_deletion(client, stack, _list_step_names(_plan_removal(client, stack, body), "volume"))
+        planned = _plan_removal(client, stack, body)
+        _confirm_volume_deletion(client, stack, _list_step_names(planned, "volume"))
+        confirmed_id = planned.get("ID")
 
-    plan: Plan = client.post(stack_api_path(stack, "down"), body)
+    plan: Plan = client.post(with_query(stack_api_path(stack, "down"), {"plan": confirmed_id}), body)
     _wait_for_removal(client, stack, plan, listed)
 
 
@@ -162,11 +165,13 @@ def _wait_for_removal(client: DaemonClient, name: str, plan: Plan, listed: list[
     for step in steps:
         if step["Kind"] not in ("service", "volume"):  # These were in use until the services stopped.
             lines.set_status(f"{step['Kind']} {step['Name']}", "removed", "green")
-    for step in steps:
-        if step["Kind"] == "volume":
-            reason = _wait_for_volume_removal(client, name, step["Name"])
-            status = (reason, "yellow") if reason else ("removed", "green")
-            lines.set_status(f"volume {step['Name']}", *status)
+
+    volumes = [step["Name"] for step in steps if step["Kind"] == "volume"]
+    obstacles = _find_removal_obstacles(client) if volumes else {}
+    for volume in volumes:
+        reason = obstacles.get(volume) or _wait_for_volume_removal(client, name, volume)
+        status = (reason, "yellow") if reason else ("removed", "green")
+        lines.set_status(f"volume {volume}", *status)
     lines.finish()
 
 
@@ -223,6 +228,25 @@ def _find_services_with_containers(client: DaemonClient, filters: dict[str, list
 
 def _display_name(service: Service) -> str:
     return display_service_name(service["Spec"]["Name"], service["Spec"].get("Labels") or {})
+
+
+def _find_removal_obstacles(client: DaemonClient) -> dict[str, str]:
+    """Return, by name, why a requested removal would leave a volume on any node."""
+    try:
+        survey = survey_volumes(client, sizes=False)
+    except ApiError:  # the removal completes regardless
+        return {}
+
+    unreachable = {failure["Node"] for failure in survey["Unreachable"]}
+    obstacles = {}
+    for volume in survey["Volumes"]:
+        if nodes := sorted(unreachable.intersection(volume.get("Removing", ()))):
+            obstacles[volume["Name"]] = f"removal is pending on {', '.join(nodes)}, which did not respond"
+        elif containers := [each for each in volume.get("Containers", ()) if each["ID"] and not each["Service"]]:
+            obstacles[volume["Name"]] = (
+                f"kept, because container {containers[0]['Name']} on {containers[0]['Node']} mounts it"
+            )
+    return obstacles
 
 
 def _wait_for_volume_removal(client: DaemonClient, stack: str, volume: str) -> str:

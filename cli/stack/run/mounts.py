@@ -18,7 +18,6 @@ from cli.stack.run.files import CopiedPath
 from common.compose.mount_syntax import expand_short_mount_syntax
 from common.compose.names import StackContext
 from common.compose.values import as_bool, as_list, as_str, as_str_list
-from common.compose.volume_options import REPLACES
 from common.composefile.load import MergedComposeFiles
 
 Mount = dict[str, Any]  # in the long syntax
@@ -74,6 +73,8 @@ class RunMounts:
 
     def _add_volume(self, mount: Mount) -> None:
         """Add a volume. As in Compose, a name that the file does not declare is the volume's full name."""
+        from common.compose.volume_options import REPLACES  # loads the whole object model
+
         name = mount.get("source")
         if name and name not in self.volumes:
             names = StackContext(self._project.name, {"volumes": self.volumes})

@@ -21,12 +21,10 @@ from cli.service.health import (
 from cli.service.progress import LIVE_STATES
 from cli.stack.run.files import OneOffFiles
 from cli.terminal.attached import AttachOptions
-from common.model.stop_reason import StopReason, describe_stop_reason
 from common.reasons import UNHEALTHY_REASONS, Reason
 
 MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.01, 0.5  # seconds
 QUIET_PERIOD = 2.0  # seconds before the reason for a delay is reported
-_LOST_NODE_REASONS = (StopReason.NODE_DOWN, StopReason.NODE_REMOVED, StopReason.VOLUME_FAILOVER)
 
 
 @contextmanager
@@ -88,13 +86,20 @@ def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[
             if status["State"] not in LIVE_STATES:
                 reason = status.get("Err") or f"its task is in state {status['State']}"
                 raise CliError(f"cannot start the command: {reason}", start_failure_exit_code(reason.lower()))
-            if task.get("StopReason") in _LOST_NODE_REASONS and _has_no_successor(task, tasks):
-                cause = describe_stop_reason(task["StopReason"])
-                raise CliError(f"the command has no result because {cause}: check whether it ran", EXIT_DAEMON)
+            if "StopReason" in task and _has_no_successor(task, tasks):
+                _check_node_is_not_lost(task["StopReason"])
         elapsed = client.clock.monotonic() - started_at
         if elapsed > QUIET_PERIOD:
             reported = _report_delay(client, job, reported)
         client.clock.sleep(min(max(elapsed / 20, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
+
+
+def _check_node_is_not_lost(reason: str) -> None:
+    from common.model.stop_reason import StopReason, describe_stop_reason  # loads the whole object model
+
+    if reason in (StopReason.NODE_DOWN, StopReason.NODE_REMOVED, StopReason.VOLUME_FAILOVER):
+        cause = describe_stop_reason(reason)
+        raise CliError(f"the command has no result because {cause}: check whether it ran", EXIT_DAEMON)
 
 
 def _has_no_successor(task: dict[str, Any], tasks: list[dict[str, Any]]) -> bool:

@@ -14,6 +14,7 @@ from cli.stack.watch.monitor import DeployFailed, ServiceOutcome
 from cli.stack.watch.progress import read_progress
 from cli.stack.watch.rollback_advice import fetch_history, has_good_revision
 from cli.stack.watch.task_logs import read_log_tail
+from common.compose.names import HOOK_INHERITS_LABEL
 from common.compose.service_names import cluster_service_name
 from common.reasons import VOLUME_WAITS, Reason
 
@@ -33,6 +34,7 @@ def format_failure_report(client: DaemonClient, failed: DeployFailed) -> str:
             continue
         if number < MAX_DETAILED_SERVICES and not failure.health.dependency_failed:
             lines += _format_log_lines(client, failure.service)
+            lines += _format_inherited_keys(failure.service)
         if not _is_job(failure, failed):
             lines.append(f"  Serving now: {_describe_serving(failure)}")
         elif not has_reported_others:
@@ -108,6 +110,14 @@ def _format_log_lines(client: DaemonClient, service: Service) -> list[str]:
         if (task_id := _find_failed_task(client, service)) and (lines := read_log_tail(client, service, task_id)):
             return ["  Last log lines:", *(f"    {line}" for line in lines)]
     return []
+
+
+def _format_inherited_keys(service: Service) -> list[str]:
+    keys = (service["Spec"].get("Labels") or {}).get(HOOK_INHERITS_LABEL)
+    if not keys:
+        return []
+    names = keys.replace(",", ", ")
+    return [f"  The hook inherits {names} from its service. If it needs other values, set them in the hook."]
 
 
 def _find_failed_task(client: DaemonClient, service: Service) -> str:

@@ -7,17 +7,16 @@ task's log before it exits, while the followed stream may still be delivering th
 from __future__ import annotations
 
 import threading
-from functools import lru_cache
 from typing import NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.urls import object_path
 from cli.names.services import Service, has_tty
-from cli.show.log_details import parse_log_details
-from cli.show.logs import SWARM_DETAIL_PREFIX, LogPrefixer, read_log_stream, split_log_lines
+from cli.show.logs import SWARM_DETAIL_PREFIX, LogPrefixer, parse_raw_details, read_log_stream, split_log_messages
 from cli.terminal.frames import STDERR, STDOUT, write_frame_to_stdio
 
 _QUERY = {"stdout": True, "stderr": True, "details": True, "timestamps": True}
+_TASK_ID_DETAIL = f"{SWARM_DETAIL_PREFIX}task.id"
 _MILLISECONDS_END = len("2026-01-02T15:04:05.000")
 
 
@@ -31,6 +30,7 @@ class _Position(NamedTuple):
         return _Position(timestamp, self.number + 1 if timestamp == self.timestamp else 1)
 
 
+_START = _Position()
 _Positions = dict[tuple[str, int], _Position]  # by task ID and stream, because only each stream is in order
 
 
@@ -49,37 +49,34 @@ class TaskLogPrinter:
         self._copy(object_path("services", service["ID"], "logs"), service, self._since, follow=True)
 
     def print_rest_of_task(self, service: Service, task_id: str) -> None:
-        last = max(self._printed.get((task_id, stream), _Position()) for stream in (STDOUT, STDERR))
+        last = max(self._printed.get((task_id, stream), _START) for stream in (STDOUT, STDERR))
         since = last.timestamp[:_MILLISECONDS_END].decode() or self._since  # the daemon rounds finer times
         self._copy(object_path("tasks", task_id, "logs"), service, since, follow=False)
 
     def _copy(self, path: str, service: Service, since: str, *, follow: bool) -> None:
         positions: _Positions = {}
         query = {**_QUERY, "since": since, "follow": follow}
-        for stream, line in split_log_lines(read_log_stream(self._client, path, query, tty=has_tty(service))):
+        chunks = read_log_stream(self._client, path, query)
+        for stream, messages in split_log_messages(chunks, tty=has_tty(service)):
             with self._lock:
-                self._print_if_new(positions, stream, line)
+                lines = [self._format_if_new(positions, stream, message) for message in messages]
+                write_frame_to_stdio(stream, b"".join(lines))
 
-    def _print_if_new(self, positions: _Positions, stream: int, line: bytes) -> None:
-        timestamp, _, rest = line.partition(b" ")
+    def _format_if_new(self, positions: _Positions, stream: int, message: bytes) -> bytes:
+        """Return the line to print and record it as printed, or return b"" if it has been printed before."""
+        timestamp, _, rest = message.partition(b" ")
         raw_details, _, text = rest.partition(b" ")
-        details = _parse_details(raw_details)
-        key = details.get(f"{SWARM_DETAIL_PREFIX}task.id", ""), stream
+        key = parse_raw_details(raw_details).get(_TASK_ID_DETAIL, ""), stream
 
-        previous = positions.get(key, _Position())
-        positions[key] = previous.advance(timestamp)
-        printed = self._printed.get(key, _Position())
+        previous = positions.get(key, _START)
+        position = positions[key] = previous.advance(timestamp)
+        printed = self._printed.get(key, _START)
         is_leading = previous == printed  # its lines are new even if the node's clock was set back
-        if not is_leading and positions[key] <= printed:
-            return
-        self._printed[key] = positions[key]
+        if not is_leading and position <= printed:
+            return b""
+        self._printed[key] = position
 
-        prefix = self._prefixer.prefix(details).encode() if self._prefixer else b""
+        prefix = self._prefixer.encoded_prefix(raw_details) if self._prefixer else b""
         if self._timestamps:
             prefix += timestamp + b" "
-        write_frame_to_stdio(stream, prefix + text + b"\n")
-
-
-@lru_cache(maxsize=1024)
-def _parse_details(raw: bytes) -> dict[str, str]:
-    return parse_log_details(raw.decode(errors="replace"))
+        return prefix + text.removesuffix(b"\n") + b"\n"

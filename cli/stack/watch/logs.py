@@ -142,6 +142,7 @@ class ComposeLogPrefixer(LogPrefixer):
 
     def __init__(self, client: DaemonClient, services: list[Service], stack: str = "") -> None:
         super().__init__(IdToNameResolver(client), task_ids=False, trunc=True)
+        self._names.add_services(services)
         self._short_names = {service["Spec"]["Name"]: compose_service_name(service) for service in services}
         self._stack = stack
         self._colors: dict[str, str] = {}

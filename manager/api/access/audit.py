@@ -1,4 +1,4 @@
-"""Streams past and new audit records as JSON lines (`GET /shoal/v1/cluster/audit`)."""
+"""Streams past and new audit records as JSON lines (`GET /shoal/v1/cluster/audit`), and records what nodes report."""
 
 from __future__ import annotations
 
@@ -8,20 +8,44 @@ from collections.abc import AsyncGenerator, Sequence
 
 import msgspec
 from aiohttp import web
+from msgspec.structs import replace
 
 from common.api import http
 from common.api.filters import QueryFilters
 from common.api.timestamps import parse_timestamp_ns
 from common.auth import caller
-from common.errors import Forbidden
+from common.errors import Forbidden, InvalidArgument
+from common.protocol import access_audit
+from common.protocol.access_audit import MAX_ACCESSES_PER_REPORT, AccessReport
 from common.responses.cluster import AuditRecordJson
 from manager.api.base import Endpoints
-from manager.state.access.audit import format_audit_entry
-from manager.store.audit_trail import AuditEntry
+from manager.auth.ca.authorizer import PEER_KEY
+from manager.state.access.audit import audit_entry_time, encode_access_record, format_audit_entry
+from manager.store.audit_trail import WORKER_ROLE, AuditEntry
 
 PATH = "/shoal/v1/cluster/audit"
 _BATCH_SIZE = 200  # records processed before yielding to the event loop
 _FILTERS = ("user", "type", "event", "name")
+
+
+class AccessReportApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post(access_audit.PATH, self.record)]
+
+    async def record(self, request: web.Request) -> web.Response:
+        """Raises Unavailable, after which the node repeats its report."""
+        report = await http.read_json(request, AccessReport)
+        if len(report.accesses) > MAX_ACCESSES_PER_REPORT:
+            raise InvalidArgument(f"a report can have at most {MAX_ACCESSES_PER_REPORT} accesses: split it")
+        peer = request.get(PEER_KEY)
+        node_id = peer.node_id if peer else self._context.node_id
+
+        store = self._context.store
+        await store.barrier()  # a commit that fails for lack of a quorum could still be applied later, once per attempt
+        for access in report.accesses:
+            reported = replace(access, role=WORKER_ROLE) if peer else access
+            await store.commit([], record=encode_access_record(store.view(), reported, node_id))
+        return http.empty_response()
 
 
 class AuditApi(Endpoints):
@@ -74,7 +98,7 @@ class AuditApi(Endpoints):
 
 
 def _timestamp_ns(entry: AuditEntry) -> int:
-    return int(entry.at.timestamp() * 1_000_000) * 1000
+    return int(audit_entry_time(entry).timestamp() * 1_000_000) * 1000
 
 
 def _has_passed(until: int | None) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 
 import structlog
@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from yarl import URL
 
 from common.api import http
-from common.auth.oidc_groups import parse_group_mapping, role_for_groups
-from common.errors import Conflict, Forbidden, ShoalError, Unauthorized, Unavailable
+from common.auth.oidc_groups import parse_group_mapping
+from common.errors import Conflict, Forbidden, Unavailable
 from common.identity.certificate import parse_pem_bundle
 from common.identity.tls import PeerIdentity
 from common.ids import random_object_id
@@ -22,9 +22,10 @@ from common.model import Cluster, Token, User, UserSpec
 from common.model.user import DASHBOARD, LOGIN
 from common.protocol import users_api
 from common.settings import DaemonSettings
+from manager.api.access.oidc_sessions import OidcSessions, require_role
 from manager.api.access.users import require_cluster_with_ca
 from manager.auth.ca.authority import issue_certificate
-from manager.auth.ca.user_certificates import record_issuing_root, record_root_of_used
+from manager.auth.ca.user_certificates import record_issuing_root
 from manager.auth.oidc.provider import OidcIdentity, OidcProvider
 from manager.context import Context
 from manager.state.access import user_credentials
@@ -43,6 +44,7 @@ class OidcApi:
         self._provider = OidcProvider(settings) if settings.oidc_issuer else None
         self._group_grants = [*map(parse_group_mapping, settings.oidc_groups)]
         self._request_slots = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+        self._sessions = OidcSessions(context, self._provider, self._group_grants, self._request_slots)
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -71,10 +73,11 @@ class OidcApi:
             current = self._resolve_user(view, identity, user.id)
             if current.id != user.id and body.csr:
                 raise Conflict("this user was created by a concurrent sign-in: try again")
-            sealed = self._seal_refresh_token(current, identity)
+            sealed = self._context.vault.seal(current.id, identity.refresh.encode()) if identity.refresh else b""
             stored = replace(session, refresh=sealed, scope=choose_session_scope(view, body.domain_id))
             current = without_ended_sessions(view, current)
             current = user_credentials.with_login_session(current, stored, datetime.now(UTC))
+            current = replace(current, refresh=sealed or current.refresh)
             if cluster is not None:
                 current = record_issuing_root(current, session, cluster)
             return [PutObject(current)], None
@@ -108,13 +111,7 @@ class OidcApi:
     def _resolve_user(self, view: StoreView, identity: OidcIdentity, id: str) -> User:
         """Return the user record as it should be after sign-in. `id` is used for a first-time user. Raises Forbidden, Conflict."""
         assert self._provider is not None
-        access = role_for_groups(self._group_grants, identity.groups)
-        if access is None:
-            groups = ", ".join(identity.groups[:20]) or "none"
-            raise Forbidden(
-                f"access denied for {identity.name}: --oidc-groups maps none of the user's groups to a role (groups: {groups})"
-            )
-        role, stacks = access
+        role, stacks = require_role(self._group_grants, identity)
         for user in view.all(User):
             if (user.issuer, user.subject) == (self._provider.issuer, identity.subject):
                 return replace(user, spec=replace(user.spec, role=role, stacks=stacks))
@@ -128,77 +125,7 @@ class OidcApi:
         spec = UserSpec(name=name, role=role, stacks=stacks)
         return User(id=id, spec=spec, issuer=self._provider.issuer, subject=identity.subject)
 
-    def _seal_refresh_token(self, user: User, identity: OidcIdentity) -> bytes:
-        return self._context.vault.seal(user.id, identity.refresh.encode()) if identity.refresh else b""
-
-    # -- session refresh
-
     async def record_credential_use(self, request: web.Request) -> web.Response:
-        """Record that credentials were used, and refresh their sessions.
-
-        Only the manager that commits this record contacts the provider, so each use causes one refresh.
-        """
         report = await http.read_json(request, users_api.CredentialUseReport)
-
-        def build(view: StoreView) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
-            users = [(user, digests) for id, digests in report.digests.items() if (user := view.get(User, id))]
-            changed = [(user, _record_use(view, user, digests)) for user, digests in users]
-            to_renew = [
-                (after, token)
-                for before, after in changed
-                for token in after.tokens
-                if token.refresh and token not in before.tokens
-            ]
-            return [PutObject(after) for before, after in changed if after is not before], to_renew
-
-        sessions = await self._context.transact(build)
-        await asyncio.gather(*(self._refresh_session(user, token) for user, token in sessions))
+        await self._sessions.record_use(report.digests)
         return http.empty_response()
-
-    async def _refresh_session(self, user: User, session: Token) -> None:
-        """Refresh a session with the provider. The resulting role applies to all of the user's sessions."""
-        if self._provider is None or user.issuer != self._provider.issuer:
-            return
-        try:
-            refresh = self._context.vault.unseal(user.id, session.refresh).decode()
-            async with self._request_slots:
-                identity = await self._provider.refresh_identity(refresh, user.subject)
-            await self._context.transact(
-                lambda view: (self._extend_session(view, user.id, session.digest, identity), None)
-            )
-        except (Unauthorized, Forbidden) as error:
-            log.info("session revoked", user=user.spec.name, reason=error.message)
-            revoke_all = isinstance(error, Forbidden)
-            await self._context.transact(
-                lambda view: (_revoke_sessions(view, user.id, session.digest, revoke_all), None)
-            )
-        except ShoalError as error:
-            log.warning("failed to refresh session", user=user.spec.name, reason=error.message)
-
-    def _extend_session(self, view: StoreView, id: str, digest: bytes, identity: OidcIdentity) -> list[Change]:
-        """Return the changes that extend a session and update the user's role. Raises Forbidden if the user no longer has a role."""
-        if view.get(User, id) is None:
-            return []
-        user, until = self._resolve_user(view, identity, id), datetime.now(UTC) + user_credentials.SESSION_LIFETIME
-        sealed = self._seal_refresh_token(user, identity)
-        tokens = [replace(t, expires_at=until, refresh=sealed) if t.digest == digest else t for t in user.tokens]
-        return [PutObject(replace(user, tokens=tokens))]
-
-
-def _record_use(view: StoreView, user: User, digests: Collection[bytes]) -> User:
-    used = user_credentials.record_credential_use(user, digests, datetime.now(UTC))
-    return record_root_of_used(used, digests, next(iter(view.all(Cluster))))
-
-
-def _revoke_sessions(view: StoreView, id: str, digest: bytes, revoke_all: bool) -> list[Change]:
-    """Return the changes that revoke one session. `revoke_all` revokes every session, for a user who has lost all roles."""
-    user = view.get(User, id)
-    if user is None:
-        return []
-    return [
-        PutObject(
-            replace(user, tokens=[])
-            if revoke_all
-            else user_credentials.revoke_credential(user, digest, datetime.now(UTC))
-        )
-    ]

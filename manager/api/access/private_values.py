@@ -1,17 +1,22 @@
-"""Collects the values that the view role must not see in commands, for this manager and for its daemon."""
+"""Collects the values that are masked in responses, for this manager and for its daemon."""
 
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
 from aiohttp import web
 
 from common.api import http
 from common.auth.caller import DEPLOY, current_caller
-from common.auth.command_redaction import StackValues, ValuesByStack, list_environment_values
+from common.auth.value_redaction import (
+    OUTSIDE_STACKS,
+    StackValues,
+    ValuesByOwner,
+    list_environment_values,
+    merge_values,
+)
 from common.errors import Forbidden
 from common.model import Service, Stack, StackVariables
 from common.previews import PREVIEW_HOST_VARIABLE
@@ -41,29 +46,31 @@ class PrivateValues:
     async def _respond(self, request: web.Request) -> web.Response:
         if current_caller().role == DEPLOY:  # the node redacts nothing on such a user's behalf
             raise Forbidden("the deploy role is not allowed to read other stacks' values")
-        return http.json_response(await self.read(request.query.get("stack", "")))
+        return http.json_response(await self.read(request.query.get("stack", "").split(",")))
 
-    async def read(self, stack: str = "") -> ValuesByStack:
-        """Return the values of one stack, or by default those of the whole cluster."""
+    async def read(self, owners: Collection[str]) -> ValuesByOwner:
+        """Implement ValueReader. A deploy user gets only their own stacks, because a mask would confirm a guessed value."""
         view = self._store.view()
-        sources = _list_sources(view, stack)
-        groups = {name: group.spec.name for name in sources if (group := find_group_of_stack(view, name))}
-        return await asyncio.to_thread(self._collect, sources, groups, is_complete=not stack)
+        keys = {owner: _resolve_owner(view, owner) for owner in owners}
+        sources = {key: _list_sources(view, key) for key in {*keys.values()}}
+        is_complete = not all(sources.values())
+        if is_complete:
+            sources |= _list_all_sources(view)
 
-    def _collect(
-        self, sources: Mapping[str, list[_Source]], groups: Mapping[str, str], *, is_complete: bool
-    ) -> ValuesByStack:
-        parts = {stack: [*map(self._read_cached, own)] for stack, own in sources.items()}
+        user = current_caller()
+        if user.role == DEPLOY:
+            is_complete = False
+            sources = {key: own for key, own in sources.items() if user.has_stack(key)}
+
+        values = await asyncio.to_thread(self._collect, sources, is_complete=is_complete)
+        return {**values, **{owner: values[key] for owner, key in keys.items() if key in values}}
+
+    def _collect(self, sources: Mapping[str, list[_Source]], *, is_complete: bool) -> ValuesByOwner:
+        parts = {owner: [*map(self._read_cached, own)] for owner, own in sources.items() if own}
         if is_complete:
             ids = {source.id for own in sources.values() for source in own}
             self._cache = {id: entry for id, entry in self._cache.copy().items() if id in ids}
-
-        merged = {}
-        for stack, own in parts.items():
-            inherited = parts.get(groups[stack], []) if stack in groups else []
-            stored = select_secrets(value for part in (*own, *inherited) for value in part.stored)
-            merged[stack] = StackValues(stored, select_secrets(value for part in own for value in part.environment))
-        return merged
+        return {owner: merge_values(own) for owner, own in parts.items()}
 
     def _read_cached(self, source: _Source) -> StackValues:
         version, values = self._cache.get(source.id, (None, StackValues()))
@@ -75,7 +82,8 @@ class PrivateValues:
     def _read_source(self, source: _Source) -> StackValues:
         if isinstance(source, Service):
             versions = [source.spec, source.previous_spec, *source.past_templates.values()]
-            return StackValues(environment=select_secrets(list_environment_values(msgspec.to_builtins(versions))))
+            environment = select_secrets(list_environment_values(msgspec.to_builtins(versions)))
+            return StackValues(environment=environment, names=[*_list_names(source)])
 
         projects = [revision.project for revision in source.revisions] if isinstance(source, Stack) else []
         stored = (value for key, value in self._list_stored(source) if key != PREVIEW_HOST_VARIABLE)
@@ -93,20 +101,41 @@ class PrivateValues:
                 yield from template.stored.items()
 
 
-def _list_sources(view: StoreView, only_stack: str) -> Mapping[str, list[_Source]]:
-    """Return the objects that hold values, by stack. They are immutable, so another thread can read them."""
-    if only_stack:
-        objects: list[_Source] = [*view.find(Service, "stack", only_stack), *view.find(Stack, "name", only_stack)]
-        objects += view.find(StackVariables, "name", only_stack)
-        if group := find_group_of_stack(view, only_stack):
-            objects += view.find(StackVariables, "name", group.spec.name)
-    else:
-        objects = [*view.all(Service), *view.all(Stack), *view.all(StackVariables)]
+def _list_names(service: Service) -> Iterator[str]:
+    """Yield the names, the image and the addresses that every viewer of the service sees."""
+    yield service.spec.name
+    yield stack_name_of(service)
+    for route in service.spec.web:
+        yield from (route.host_path, f"http://{route.host_path}", f"https://{route.host_path}")
+    if container := service.spec.task_template.container_spec:
+        yield container.image.partition("@")[0]
+        yield from (mount.source for mount in container.mounts if mount.type == "volume")
 
-    sources = defaultdict(list)
-    for source in objects:
-        sources[stack_name_of(source) if isinstance(source, Service) else source.spec.name].append(source)
+
+def _resolve_owner(view: StoreView, owner: str) -> str:
+    """Replace the ID of a stack's service with the stack's name."""
+    service = view.get(Service, owner)
+    return (stack_name_of(service) if service else "") or owner
+
+
+def _list_sources(view: StoreView, stack: str) -> list[_Source]:
+    """Return the objects that hold a stack's values, or the service with this ID. They are immutable, so a thread can read them."""
+    if stack == OUTSIDE_STACKS:
+        return []
+    if service := view.get(Service, stack):
+        return [service]
+
+    sources: list[_Source] = [*view.find(Service, "stack", stack), *view.find(Stack, "name", stack)]
+    sources += view.find(StackVariables, "name", stack)
+    if group := find_group_of_stack(view, stack):
+        sources += view.find(StackVariables, "name", group.spec.name)
     return sources
 
 
-PRIVATE_VALUES: web.AppKey[PrivateValues] = web.AppKey("private_values", PrivateValues)
+def _list_all_sources(view: StoreView) -> dict[str, list[_Source]]:
+    stacks = {*view.sizes(Service, "stack")}
+    stacks |= {stack.spec.name for stack in view.all(Stack)}
+    stacks |= {variables.spec.name for variables in view.all(StackVariables)}
+    sources = {stack: _list_sources(view, stack) for stack in stacks}
+    sources[OUTSIDE_STACKS] = [service for service in view.all(Service) if not stack_name_of(service)]
+    return sources

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.api.response_values import struct_json, timestamp_json
-from common.auth.caller import DEPLOY, ROLES
+from common.auth.caller import ADMIN, DEPLOY, ROLES
 from common.compose.names import check_stack_name
 from common.errors import Conflict, InvalidArgument, errors_of_field
 from common.identity.certificate import Certificate, parse_pem_bundle
@@ -28,6 +28,7 @@ from common.model.user import TOKEN
 from common.notation.web import parse_web_route
 from common.protocol import users_api
 from common.responses.users import UserJson
+from common.web.hostname_lists import HOSTNAME_LIST_GRANT
 from manager.api.access.remote_access import stream_listener_config
 from manager.api.base import Endpoints
 from manager.auth.ca.authority import issue_certificate, issuing_root_ca
@@ -35,8 +36,9 @@ from manager.auth.ca.user_certificates import certificate_state, has_dropped_roo
 from manager.stacks.gitops.follow_user import describe_dependent_stacks
 from manager.state.access import user_credentials
 from manager.state.access.domain_sessions import find_session_scope, without_ended_sessions
+from manager.state.access.last_admin import check_other_admin_remains, find_last_admin_stops
 from manager.state.grants import find_granted_groups
-from manager.state.lookup import require_object
+from manager.state.lookup import find_object, require_object
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.hostname_grants import check_revoked_hostnames_unused
 
@@ -106,6 +108,8 @@ class UsersApi(Endpoints):
         fields = _user_json(view, user)
         if http.query_bool(request, "dependents"):
             fields["RemovalWarnings"] = describe_dependent_stacks(view, user.spec)
+            others = (find_object(view, User, name) for name in request.query.getall("with", ()))
+            fields["Stops"] = find_last_admin_stops(view, [user, *filter(None, others)])
         return http.json_response(fields)
 
     async def create(self, request: web.Request) -> web.Response:
@@ -124,6 +128,7 @@ class UsersApi(Endpoints):
 
     async def update(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, UpdateUserRequest)
+        is_forced = http.query_bool(request, "force")
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             user = require_object(view, User, request.match_info["name"])
@@ -139,6 +144,8 @@ class UsersApi(Endpoints):
             )
             spec = _validate_spec(spec)
             check_revoked_hostnames_unused(view, user.spec, spec)
+            if spec.role != ADMIN and not is_forced:
+                check_other_admin_remains(view, user)
             return [PutObject(replace(user, spec=spec))], None
 
         return await self._commit_and_respond(build)
@@ -158,9 +165,15 @@ class UsersApi(Endpoints):
         return http.json_response(issued)
 
     async def remove(self, request: web.Request) -> web.Response:
-        await self._context.transact(
-            lambda view: ([DeleteObject(require_object(view, User, request.match_info["name"]))], None)
-        )
+        is_forced = http.query_bool(request, "force")
+
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            user = require_object(view, User, request.match_info["name"])
+            if not is_forced:
+                check_other_admin_remains(view, user)
+            return [DeleteObject(user)], None
+
+        await self._context.transact(build)
         return http.empty_response()
 
     async def _issue_credential(
@@ -273,6 +286,8 @@ def _validate_hostnames(spec: UserSpec) -> list[str]:
 
 
 def _parse_host(text: str) -> str:
+    if text == HOSTNAME_LIST_GRANT:
+        return text
     try:
         route = parse_web_route(text)
     except ValueError as error:
@@ -293,7 +308,10 @@ def _check_can_create(view: StoreView, spec: UserSpec) -> None:
 
 def _user_json(view: StoreView, user: User) -> UserJson:
     """Serialize a user without credential digests."""
-    fields = struct_json(replace(user, token=None, certificate=None, tokens=[], certificate_roots={}), UserJson)
+    public = replace(
+        user, token=None, certificate=None, tokens=[], certificate_roots={}, refresh=b"", refresh_started_at=None
+    )
+    fields = struct_json(public, UserJson)
     if user.token is not None:
         fields["TokenUntil"] = timestamp_json(user.token.expires_at)
     if user.certificate is not None:

@@ -77,6 +77,11 @@ class NodeCertificateApi(Endpoints):
         if body.availability not in ("active", "pause", "drain"):
             raise InvalidArgument(f"invalid Availability: {body.availability!r}: use active, pause or drain")
         _check_joining_release(body)
+        if cluster.data_path_encryption and body.encryption_error:
+            raise Conflict(
+                f"this node did not join: the cluster encrypts its overlay traffic, but {body.encryption_error}. To go "
+                "without encryption, run `shoal swarm update --data-path-encryption=off` on a manager"
+            )
         if role == "manager" and body.wants_store_check and self._context.store_location.is_etcd:
             return http.json_response(StoreCheckResponse(self._context.store_location))
         spec = NodeSpec(role=role, availability=body.availability)
@@ -93,7 +98,7 @@ class NodeCertificateApi(Endpoints):
         caller.set_caller(Caller(role="", address=request.remote or ""))
         await self._context.transact(build)
         subnets = {str(subnet): network.spec.name for network, subnet in subnets_with_networks(self._context.view)}
-        return http.json_response(replace(response, overlay_subnets=subnets))
+        return http.json_response(replace(response, overlay_subnets=subnets, is_encrypted=cluster.data_path_encryption))
 
     async def renew(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, RenewCertificateRequest)

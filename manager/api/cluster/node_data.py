@@ -20,10 +20,10 @@ from common.protocol.node_data import (
 )
 from manager.api.base import Endpoints
 from manager.api.cluster.drain_plan import DrainPlan
+from manager.api.cluster.drain_stops import describe_drain_stops
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.scheduling.scheduler.eligibility import MOVABLE, TaskGroup, explain_missing_item
 from manager.scheduling.scheduler.obstacles import Obstacle
-from manager.scheduling.scheduler.platform_stops import describe_platform_stops
 from manager.state.backups.backup_repositories import can_copy_backups, find_targets_lost_with_node
 from manager.state.images.image_waits import describe_image_wait_remedy, find_image_wait_status
 from manager.state.images.standby import find_move_image_error, is_move_target_pulling
@@ -71,7 +71,7 @@ class NodeRemovalWarningsApi(Endpoints):
             syncing_targets=syncing,
             moving_volumes=plan.moved_volumes,
             image_waits=[*_report_task_waits(view, node), *_report_volume_waits(view, node)],
-            platform_stops=[*describe_platform_stops(plan.view, node)],
+            drain_stops=[*describe_drain_stops(view, node, drained)],
         )
         return http.json_response(report)
 

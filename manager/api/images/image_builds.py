@@ -93,7 +93,8 @@ class ImageBuildsApi(Endpoints):
         stack = request.match_info["name"]
         check_stack_access(stack, caller.current_caller())
         image = parse_reference(request.query.get("image", ""))
-        if caller.current_caller().role == DEPLOY and not is_stack_repository(image.path, stack):
+        is_confined = caller.current_caller().role == DEPLOY
+        if is_confined and not is_stack_repository(image.path, stack):
             raise Forbidden(f"role {DEPLOY} is not allowed to record builds outside the repositories of stack {stack}")
         body = await http.read_json(request, BuildBases)
         if len(body.images) > MAX_BASES_PER_BUILD:
@@ -101,7 +102,7 @@ class ImageBuildsApi(Endpoints):
         bases = [_check_base(base) for base in body.images]
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            record = BuildBases(images=bases, stack=stack, tag=image.tag, at=view.now)
+            record = BuildBases(images=bases, stack=stack, tag=image.tag, at=view.now, is_confined=is_confined)
             return [PutObject(with_build_bases(_get_manifest(view, image), record))], None
 
         await self._context.store.barrier()

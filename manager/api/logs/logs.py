@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing
+from collections.abc import Callable, Sequence
 from datetime import datetime
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.log_query import confirm_log_search, parse_log_search
 from common.api.timestamps import parse_datetime
 from common.auth.caller import DEPLOY, current_caller
 from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
 from common.protocol import wire
+from common.protocol.log_context import NO_CONTEXT
 from common.reasons import ErrorCode
 from manager.api.base import Endpoints
-from manager.api.logs.merged_logs import MergedTaskLogs, TaskLogLine, find_replaced_task_ids, has_log
+from manager.api.logs.log_format import TaskLogFormat
+from manager.api.logs.merged_logs import MergedTaskLogs, find_replaced_task_ids, has_log
 from manager.context import Context
+from manager.state.cluster_version import check_cluster_version
 from manager.state.lookup import require_object, stack_name_of
 from manager.state.tasks.specs import task_spec
 
@@ -112,19 +115,17 @@ class LogsApi(Endpoints):
         archives: Sequence[wire.ArchiveSelector] = (),
     ) -> web.StreamResponse:
         options = _parse_log_options(request)
+        if options.context != NO_CONTEXT:
+            check_cluster_version(self._context.store.view(), "0.9.0", "showing the lines around a match")
         tty = not framed and any(_has_tty(self._context, task) for task in tasks)
         content_type = "application/vnd.docker.raw-stream" if tty else "application/vnd.docker.multiplexed-stream"
         timestamps = http.query_bool(request, "timestamps")
-        tails_replicas = http.query_bool(request, "tail_replicas")
+        log_format = TaskLogFormat(multiplexed=not tty, timestamps=timestamps, details=options.details)
 
-        async def frames() -> AsyncGenerator[bytes, None]:
-            merged = MergedTaskLogs(self._context, options, new_task_filter if options.follow else None)
-            async with aclosing(merged.lines(tasks, archives, tails_replicas=tails_replicas)) as lines:
-                async for line in lines:
-                    text = _format_line(line, timestamps=timestamps, details=options.details)
-                    yield text if tty else bytes((line.stream, 0, 0, 0)) + len(text).to_bytes(4, "big") + text
-
-        return await http.stream_response(request, frames(), content_type)
+        merged = MergedTaskLogs(self._context, options, log_format, new_task_filter if options.follow else None)
+        chunks = merged.chunks(tasks, archives, tails_replicas=http.query_bool(request, "tail_replicas"))
+        headers = confirm_log_search(options.pattern, options.context)
+        return await http.stream_response(request, chunks, content_type, headers=headers)
 
 
 def _has_tty(context: Context, task: Task) -> bool:
@@ -137,6 +138,7 @@ def _parse_log_options(request: web.Request) -> wire.LogRequest:
     if not stdout and not stderr:
         raise InvalidArgument("Bad parameters: you must choose at least one stream")
     tail = request.query.get("tail", "all")
+    pattern, context = parse_log_search(request)
     return wire.LogRequest(
         id="",
         task_id="",
@@ -147,15 +149,10 @@ def _parse_log_options(request: web.Request) -> wire.LogRequest:
         until=_parse_date(request.query.get("until", "")),
         tail=int(tail) if tail.isdecimal() else -1,
         details=http.query_bool(request, "details"),
-        pattern=http.query_pattern(request, "grep"),
+        pattern=pattern,
+        context=context,
     )
 
 
 def _parse_date(text: str) -> datetime | None:
     return parse_datetime(text) if text and text != "0" else None
-
-
-def _format_line(line: TaskLogLine, *, timestamps: bool, details: bool) -> bytes:
-    """Return the timestamp, the details that identify the task, and the text, separated by spaces."""
-    prefix = line.time.strftime("%Y-%m-%dT%H:%M:%S.%f000Z ").encode() if timestamps else b""
-    return prefix + (line.details + b" " if details else b"") + line.data

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import aclosing
 from datetime import UTC, datetime
 from functools import partial
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -14,8 +14,9 @@ from common.errors import ShoalError
 from common.model import Task, TaskState
 from common.protocol.log_details import format_task_details
 from common.protocol.wire import ArchiveSelector, LogRequest
+from manager.api.logs.log_format import TaskLogFormat
 from manager.api.logs.log_merge import IDLE_LOG_TIMEOUT, LogMerger
-from manager.api.logs.log_reader import TaskLogReader
+from manager.api.logs.log_reader import Line, TaskLogReader
 from manager.api.logs.replica_tail import count_task_lines, divide_tail
 from manager.context import Context
 from manager.state.tasks.slots import group_by_slot
@@ -26,28 +27,28 @@ SEARCH_IDLE_TIMEOUT = 30.0  # seconds; a node sends nothing while it scans lines
 _STARTED_STATES = (TaskState.STARTING, TaskState.RUNNING, TaskState.COMPLETE, TaskState.FAILED)
 
 
-class TaskLogLine(NamedTuple):
-    details: bytes  # identifies the task
-    time: datetime
-    stream: int
-    data: bytes
-
-
 class MergedTaskLogs:
     """Merges logs in timestamp order, including those of new tasks that `new_task_filter` accepts."""
 
-    def __init__(self, context: Context, options: LogRequest, new_task_filter: Callable[[Task], bool] | None) -> None:
+    def __init__(
+        self,
+        context: Context,
+        options: LogRequest,
+        log_format: TaskLogFormat,
+        new_task_filter: Callable[[Task], bool] | None,
+    ) -> None:
         self._context = context
         self._options = options
+        self._format = log_format
         self._new_task_filter = new_task_filter
         is_search = bool(options.pattern) and not options.follow
-        self._merger = LogMerger[TaskLogLine](SEARCH_IDLE_TIMEOUT if is_search else IDLE_LOG_TIMEOUT)
+        self._merger = LogMerger(SEARCH_IDLE_TIMEOUT if is_search else IDLE_LOG_TIMEOUT)
         self._started_task_ids: set[str] = set()
 
-    async def lines(
+    async def chunks(
         self, tasks: list[Task], archives: Sequence[ArchiveSelector] = (), *, tails_replicas: bool = False
-    ) -> AsyncGenerator[TaskLogLine, None]:
-        """With `tails_replicas`, the tasks of a slot share one `tail`."""
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the encoded lines, many at a time. With `tails_replicas`, the tasks of a slot share one `tail`."""
         events = self._context.store.watch()
         tails = await self._choose_tails(tasks, tails_replicas)
         try:
@@ -64,10 +65,8 @@ class MergedTaskLogs:
                         )
                     )
                 while self._new_task_filter or not self._merger.is_finished:
-                    if self._merger.is_empty:
-                        await self._merger.wait_for_change()
-                    else:
-                        yield await self._merger.pop_oldest_line()
+                    if lines := await self._merger.pop_oldest_lines():
+                        yield b"".join(lines)
                 for reader in readers:
                     reader.cancel()
         except* GeneratorExit:  # the client disconnected during a yield
@@ -91,16 +90,21 @@ class MergedTaskLogs:
     async def _read(self, task: Task, options: LogRequest) -> None:
         ids = () if options.archive else (task.service_id, task.id)
         details = format_task_details(task.node_id, *ids).encode()
+        reader = TaskLogReader(partial(self._context.dispatcher.logs, task), options)
         try:
-            async for time, stream, data in TaskLogReader(
-                partial(self._context.dispatcher.logs, task), options
-            ).lines():
-                source, text = data.split(b" ", 1) if options.archive else (details, data)
-                await self._merger.add(task.id, time, TaskLogLine(source, time, stream, text))
+            async with aclosing(reader.batches()) as batches:
+                async for lines in batches:
+                    if lines:
+                        await self._add_lines(task, lines, None if options.archive else details)
+                    else:
+                        self._merger.mark_log_idle(task.id)
         except ShoalError as error:
-            now, text = datetime.now(UTC), f"error from daemon in stream: {error.message}\n".encode()
-            await self._merger.add(task.id, now, TaskLogLine(details, now, STDERR, text))
+            text = f"error from daemon in stream: {error.message}\n".encode()
+            await self._add_lines(task, [(datetime.now(UTC), STDERR, text)], details)
         self._merger.mark_log_ended(task.id)
+
+    async def _add_lines(self, task: Task, lines: list[Line], details: bytes | None) -> None:
+        await self._merger.add(task.id, [time for time, _, _ in lines], self._format.encode(lines, details))
 
     async def _watch_new_tasks(
         self, group: asyncio.TaskGroup, events: AsyncIterator[CommitEvent], accepts: Callable[[Task], bool]

@@ -40,8 +40,8 @@ async def count_task_lines(context: Context, options: LogRequest, task: Task, li
     reader = TaskLogReader(partial(context.dispatcher.logs, task), replace(options, follow=False, tail=limit))
     count = 0
     with suppress(ShoalError):
-        async for _ in reader.lines():
-            count += 1
+        async for lines in reader.batches():
+            count += len(lines)
     return count
 
 

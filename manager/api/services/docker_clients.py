@@ -62,7 +62,11 @@ def _copy_extension_fields(before: T, spec: T) -> T:
     return replace(spec, **{name: getattr(before, name) for name in EXTENSION_FIELDS[type(spec)]})
 
 
+def is_docker_cli(agent: str) -> bool:
+    return agent.startswith(_DOCKER_CLI_AGENT_PREFIX)
+
+
 def check_swarm_initialized(cluster: Cluster, agent: str) -> None:
     """Raise NotAcceptable for the Docker CLI before `swarm init`, or `swarm join-token` would print an empty token."""
-    if cluster.implicit and agent.startswith(_DOCKER_CLI_AGENT_PREFIX):
+    if cluster.implicit and is_docker_cli(agent):
         raise NotAcceptable('other nodes cannot join this node yet: run "docker swarm init" first')

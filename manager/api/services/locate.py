@@ -14,7 +14,7 @@ from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
 from manager.api.base import Endpoints
 from manager.context import Context
 from manager.state.lookup import node_name
-from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.slots import should_task_run, slot_order
 from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
 from manager.validation.confinement import confinement_violation
@@ -85,7 +85,7 @@ def _find_by_slot(view: StoreView, name: str, slot: str) -> Task | None:
     """Return the slot's current task, or else its latest task. Tasks that never had a container are ignored."""
     services = [service for service in view.find(Service, "name", name) if service.spec.name == name]
     tasks = [task for service in services for task in view.find(Task, "slot", f"{service.id}.{slot}")]
-    return max(filter(container_id_of, tasks), key=lambda task: (should_task_run(task), task.created_at), default=None)
+    return max(filter(container_id_of, tasks), key=lambda task: (should_task_run(task), slot_order(task)), default=None)
 
 
 def _find_by_container_name(view: StoreView, name: str) -> Task | None:
@@ -103,7 +103,7 @@ def _find_by_container_name(view: StoreView, name: str) -> Task | None:
     if len({task.service_id for task in current}) > 1:
         names = ", ".join(sorted(task.name.rpartition(".")[0] for task in current))
         raise InvalidArgument(f"container name {name} is ambiguous: use one of {names}")
-    return max(current or running or tasks, key=lambda task: task.created_at, default=None)
+    return max(current or running or tasks, key=slot_order, default=None)
 
 
 def _find_by_short_id(view: StoreView, prefix: str) -> Task | None:

@@ -24,11 +24,14 @@ from manager.api.rollout_configs import without_shown_defaults
 from manager.api.services import reference_filters
 from manager.api.services.confined_specs import merge_client_spec, with_default_network
 from manager.api.services.deploy_progress import progress_json
+from manager.api.services.docker_clients import is_docker_cli
+from manager.api.services.update_plan import plan_direct_update
 from manager.api.web.web import service_urls
 from manager.context import Context
 from manager.loops.tasks.reaper import service_removal_changes
 from manager.loops.updates.rollback import describe_shared_rollback, roll_back_service
 from manager.scheduling.scheduler.balance import unmovable_reason
+from manager.stacks.deploys.plan_id import StalePlan, check_plan_confirmed
 from manager.stacks.rollbacks.rotated_service import find_restored_values, keep_rotated_values
 from manager.stacks.services.rerun import retry_with_new_credentials
 from manager.stacks.variables.rotated_values import describe_restored_values
@@ -39,6 +42,7 @@ from manager.state.services.port_conflicts import describe_port_conflict, find_p
 from manager.state.tasks.held_containers import keep_holds_unless_replaced
 from manager.state.tasks.silent_tasks import is_unreachable
 from manager.state.tasks.slots import desired_replicas, has_job_mode, service_mode_name
+from manager.state.tasks.task_counts import count_service_tasks
 from manager.state.vault import Vault
 from manager.state.volumes.docker_volumes import list_uncopied_volumes
 from manager.store.base import Change, PutObject, StoreView
@@ -49,6 +53,7 @@ from manager.validation.spec_warnings import spec_warnings
 
 FILTERS = ("id", "label", "mode", "name", *reference_filters.FILTERS)
 MAX_INLINE_SERVICES = 200  # longer lists are built in another thread
+_HEALTH_KEYS = {name: name.title().replace("_", "") for name in ServiceHealth.__struct_encode_fields__}
 
 
 class ServicesApi(Endpoints):
@@ -66,12 +71,12 @@ class ServicesApi(Endpoints):
         view = self._context.view
         ids, status = reference_filters.matching_service_ids(view, filters), http.query_bool(request, "status")
         matches = [s for s in view.all(Service) if _matches_filters(s, filters) and (ids is None or s.id in ids)]
-        revision = http.query_int(request, "revision")
+        # Docker's client discards the health, which costs more than the rest of an entry.
+        health = status and not is_docker_cli(request.headers.get("User-Agent", ""))
+        serialize = partial(_list_json, status=status, health=health, revision=http.query_int(request, "revision"))
         if len(matches) <= MAX_INLINE_SERVICES:
-            return http.json_response(_list_json(view, matches, status=status, revision=revision))
-        return http.json_response(
-            await asyncio.to_thread(_list_json, self._context.frozen_view(), matches, status=status, revision=revision)
-        )
+            return http.json_response(serialize(view, matches))
+        return http.json_response(await asyncio.to_thread(serialize, self._context.frozen_view(), matches))
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
@@ -105,19 +110,27 @@ class ServicesApi(Endpoints):
         rollback = request.query.get("rollback", "")
         if rollback not in ("", "previous"):
             raise InvalidArgument(f"unrecognized rollback option {rollback}")
+        confirmed_plan = request.query.get("plan")
+        vault = self._context.vault
 
         def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
             service = require_object(view, Service, request.match_info["id"])
             if not service.respecified_at < version <= service.version.index:
+                if confirmed_plan is not None:
+                    raise StalePlan(service.spec.name)
                 raise VersionConflict("update out of sequence", ("service", service.id))
             auth, old_auth = registry_auth.credentials_for_update(
-                self._context.vault, service, body, request, rollback=bool(rollback)
+                vault, service, body, request, rollback=bool(rollback)
             )
-            updated, related = admit_update_request(view, service, body, request, version, self._context.vault)
+            updated, related = admit_update_request(view, service, body, request, version, vault)
+            if confirmed_plan is not None:
+                plan = plan_direct_update(view, vault, updated, related, is_rollback=bool(rollback))
+                check_plan_confirmed(view, vault, plan, [*related, PutObject(updated)], confirmed_plan)
+
             updated = replace(updated, credentials=auth, previous_credentials=old_auth)
             changes = [*related, PutObject(updated), *retry_with_new_credentials(view, service, updated)]
             notes = [*spec_warnings(view, updated.spec), *_shared_rollback_warnings(related)]
-            if rollback and (names := find_restored_values(self._context.vault, view, changes)):
+            if rollback and (names := find_restored_values(vault, view, changes)):
                 notes.append(describe_restored_values(names))
             return changes, notes
 
@@ -194,21 +207,25 @@ def _matches_filters(service: Service, filters: QueryFilters) -> bool:
 
 
 def _list_json(
-    view: StoreView, services: Sequence[Service], *, status: bool, revision: int | None
+    view: StoreView, services: Sequence[Service], *, status: bool, health: bool, revision: int | None
 ) -> list[dict[str, Any]]:
-    return [_list_entry_json(view, service, status=status, revision=revision) for service in services]
+    entries = []
+    for service in services:
+        wait_reason = describe_service_wait(view, service) if service.update_status else ""
+        raw = serializers.service_json(service, wait_reason=wait_reason, urls=service_urls(view, service))
+        if status:
+            raw["ServiceStatus"] = _task_counts(view, service)
+        if health:
+            raw |= _health_json(view, service, revision)
+        entries.append(raw)
+    return entries
 
 
-def _list_entry_json(view: StoreView, service: Service, *, status: bool, revision: int | None) -> dict[str, Any]:
-    raw = serializers.service_json(
-        service, wait_reason=describe_service_wait(view, service), urls=service_urls(view, service)
-    )
-    if status:
-        health = assess_health(view, service)
-        raw["Health"] = {name.title().replace("_", ""): value for name, value in serializers.to_json(health).items()}
-        raw["ServiceStatus"] = _task_counts(view, service, health)
-        if revision and (progress := progress_json(view, service, health, revision)):
-            raw["Progress"] = progress
+def _health_json(view: StoreView, service: Service, revision: int | None) -> dict[str, Any]:
+    health = assess_health(view, service)
+    raw: dict[str, Any] = {"Health": {_HEALTH_KEYS[name]: value for name, value in serializers.to_json(health).items()}}
+    if revision and (progress := progress_json(view, service, health, revision)):
+        raw["Progress"] = progress
     return raw
 
 
@@ -223,14 +240,14 @@ def _explanation_json(view: StoreView, service: Service) -> dict[str, str]:
     }
 
 
-def _task_counts(view: StoreView, service: Service, health: ServiceHealth) -> dict[str, int]:
+def _task_counts(view: StoreView, service: Service) -> dict[str, int]:
     """Count tasks as Docker does. Stopping tasks count as running, and completed tasks do not reduce a set replica count."""
-    replicas, tasks = (
-        0 if service.stopped else desired_replicas(service.spec.mode),
-        view.find(Task, "service", service.id),
-    )
-    return {
-        "RunningTasks": sum(task.status.state is TaskState.RUNNING for task in tasks if not is_unreachable(view, task)),
-        "DesiredTasks": health.desired - health.done if replicas is None else replicas,
-        "CompletedTasks": health.done if has_job_mode(service) else 0,
-    }
+    desired = 0 if service.stopped else desired_replicas(service.spec.mode)
+    completed = count_service_tasks(view, service).done if has_job_mode(service) else 0
+    if desired is None:
+        counts = count_service_tasks(view, service)
+        desired = counts.desired - counts.done
+
+    tasks = view.find(Task, "service", service.id)
+    running = sum(task.status.state is TaskState.RUNNING for task in tasks if not is_unreachable(view, task))
+    return {"RunningTasks": running, "DesiredTasks": desired, "CompletedTasks": completed}

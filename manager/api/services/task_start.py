@@ -20,7 +20,7 @@ from manager.stacks.services.rerun import resume_held_container, start_service
 from manager.state.lookup import require_object
 from manager.state.services.health import assess_health
 from manager.state.tasks.held_containers import is_container_held
-from manager.state.tasks.slots import has_job_mode, should_task_run
+from manager.state.tasks.slots import has_job_mode, should_task_run, slot_order
 from manager.store.base import Change, StoreView
 from manager.store.indices import base_slot_key
 
@@ -40,7 +40,7 @@ class TaskStartApi(Endpoints):
             check_node_identity(request, task.node_id)
 
             slot_tasks = view.find(Task, "slot", base_slot_key(task))
-            newest = max(slot_tasks, key=lambda each: each.created_at)
+            newest = max(slot_tasks, key=slot_order)
             if has_job_mode(service) and newest.status.state is TaskState.COMPLETE and not service.stopped:
                 raise _finished_error(service)
             if should_task_run(newest) and not service.stopped:  # if it is `task`, its exit has yet to be processed

@@ -18,7 +18,8 @@ from common.service_selection import describe_unselected
 from manager.api.base import Endpoints
 from manager.stacks.checkouts.former_sources import record_service_removal, record_stack_removal
 from manager.stacks.deploys.footprints import with_removed_footprints
-from manager.stacks.plans.plan import DeployPlanStep
+from manager.stacks.deploys.plan_id import check_plan_confirmed, identify_plan
+from manager.stacks.plans.plan import DeployPlan, DeployPlanStep
 from manager.stacks.removal.former_deploys import with_former_deploys
 from manager.stacks.removal.kept_services import find_kept_services, with_selection
 from manager.stacks.removal.request import StackRemovalRequest
@@ -63,7 +64,11 @@ class StackRemovalApi(Endpoints):
             raise InvalidArgument("no services to remove: list them in Services, or omit it to remove the stack")
 
         def build(view: StoreView) -> PlannedRemoval:
-            return self._plan(view, stack, body, partial(remove_in_order, timeout=body.timeout))
+            changes, response = self._plan(view, stack, body, partial(remove_in_order, timeout=body.timeout))
+            check_plan_confirmed(
+                view, self._context.vault, _as_plan(stack, response), changes, request.query.get("plan")
+            )
+            return changes, response
 
         return http.json_response(await self._context.transact(build))
 
@@ -72,8 +77,9 @@ class StackRemovalApi(Endpoints):
         stack = _require_stack_access(request)
         body = await http.read_json(request, StackRemovalRequest)
         view = self._context.store.view()
-        _, plan = _plan_removal(view, stack, with_selection(view, stack, body, self._context.vault), remove_in_order)
-        return http.json_response(plan)
+        vault = self._context.vault
+        changes, response = _plan_removal(view, stack, with_selection(view, stack, body, vault), remove_in_order)
+        return http.json_response({**response, "ID": identify_plan(view, vault, _as_plan(stack, response), changes)})
 
     async def remove_stack(self, request: web.Request) -> web.Response:
         stack = _require_stack_access(request)
@@ -116,6 +122,10 @@ class StackRemovalApi(Endpoints):
         records = [*with_removed_footprints(view, stack, records, removed, forgets=forgets)]
         records = [*with_former_deploys(view, stack, records, removed, removes_volumes=forgets)]
         return [*changes, *records], response
+
+
+def _as_plan(stack: str, response: dict[str, Any]) -> DeployPlan:
+    return DeployPlan(name=stack, revision=0, changed=True, steps=response["Steps"])
 
 
 def _list_selected_names(view: StoreView, stack: str, body: StackRemovalRequest) -> set[str] | None:

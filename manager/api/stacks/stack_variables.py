@@ -13,10 +13,12 @@ from common.api.response_values import timestamp_json
 from common.auth import caller
 from common.compose.names import check_stack_name
 from common.compose.variables import plain_key, project_variables, split_variable_key, variable_key
-from common.errors import NotFound, Unavailable, errors_of_field
+from common.errors import Conflict, NotFound, Unavailable, errors_of_field
+from common.model import Service, Stack, StackVariables
 from common.model.variables import EnvFileUpload, StoredVariable, VariablesUpdate
+from common.protocol.access_audit import STORED_VALUES_HEADER
 from common.protocol.editable_revision import EditableRevision
-from common.responses.variables import EnvImportJson, VariableJson
+from common.responses.variables import EnvImportJson, UndeployedVariablesJson, VariableJson
 from manager.api.base import Endpoints
 from manager.api.stacks.stacks import PATH as STACKS_PATH
 from manager.api.stacks.stacks import revision_author
@@ -32,21 +34,33 @@ from manager.stacks.variables.variables import (
     store_variable_set,
     update_variables,
 )
-from manager.state.previews.previews import find_group_of_stack
+from manager.state.previews.previews import find_group_of_stack, find_preview, find_preview_group
 from manager.store.base import Change, StoreView
 from manager.validation.confinement import check_stack_access
 
 PATH = f"{STACKS_PATH}/{{name}}/variables"
+UNDEPLOYED_PATH = "/shoal/v1/cluster/undeployed-variables"
 
 
 class StackVariablesApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
+            web.get(UNDEPLOYED_PATH, self.list_undeployed),
             web.get(PATH, self.list_names),
             web.get(f"{PATH}/values", self.read_values),
             web.post(PATH, self.update),
             web.post(f"{PATH}/import", self.import_file),
         ]
+
+    async def list_undeployed(self, _: web.Request) -> web.Response:
+        """List the stacks that exist only as stored variables, because they were removed or are not deployed yet."""
+        view = self._context.view
+        listed: list[UndeployedVariablesJson] = []
+        for record in sorted(view.all(StackVariables), key=lambda record: record.spec.name):
+            name = record.spec.name
+            if record.variables and not _are_variables_in_use(view, name):
+                listed.append({"Stack": name, "Count": len(record.variables)})
+        return http.json_response(listed)
 
     async def list_names(self, request: web.Request) -> web.Response:
         stack = accessible_stack(request)
@@ -83,6 +97,8 @@ class StackVariablesApi(Endpoints):
             body = {**stored.to_json(), "Editable": await self._describe_revision(stack, number)}
         response = http.json_response(body)
         response.headers["Cache-Control"] = "no-store"
+        if stored.values or number:
+            response.headers[STORED_VALUES_HEADER] = stack
         return response
 
     async def _describe_revision(self, name: str, number: int) -> EditableRevision:
@@ -94,13 +110,23 @@ class StackVariablesApi(Endpoints):
         return await asyncio.to_thread(describe_editable_revision, revision, templates)
 
     async def update(self, request: web.Request) -> web.Response:
-        """Set and unset variables in one transaction, without changing any service."""
+        """Set and unset variables in one transaction, without changing any service.
+
+        With `create`, none may exist yet. With `undeployed`, the stack must still exist only as stored variables.
+        """
         stack = accessible_stack(request)
+        is_creation = http.query_bool(request, "create")
+        must_be_undeployed = http.query_bool(request, "undeployed")
         update = await http.read_json(request, VariablesUpdate)
         vault = self._context.vault
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            variables = update_variables(stack, read_variable_set(view, stack, vault), update)
+            if must_be_undeployed and _are_variables_in_use(view, stack):
+                raise Conflict(f"stack {stack} has been deployed in the meantime, so its variables are kept")
+            stored = read_variable_set(view, stack, vault)
+            if is_creation:
+                _check_names_are_new(stack, stored.values, update.values)
+            variables = update_variables(stack, stored, update)
             return store_variable_set(view, stack, variables, vault, revision_author(update.author)), None
 
         return await self._commit_and_respond(build)
@@ -109,13 +135,14 @@ class StackVariablesApi(Endpoints):
         """Store an env file like `shoal env import`, unless the request is a `dry-run`, and name the variables that change."""
         stack = accessible_stack(request)
         is_dry_run = http.query_bool(request, "dry-run")
+        refuses_duplicates = http.query_bool(request, "unique")
         upload = await http.read_json(request, EnvFileUpload)
         vault = self._context.vault
 
         await self._context.store.barrier()
         stored = describe_stored_variables(self._context.view, stack, vault)
         deployed = find_deployed_env_files(self._context.view, stack, vault)
-        parsed = await asyncio.to_thread(parse_upload, upload, stored, deployed)
+        parsed = await asyncio.to_thread(parse_upload, upload, stored, deployed, refuses_duplicates=refuses_duplicates)
 
         def build(view: StoreView) -> tuple[Sequence[Change], EnvImportJson]:
             before = read_variable_set(view, stack, vault)
@@ -135,6 +162,21 @@ def accessible_stack(request: web.Request) -> str:
     stack = check_stack_name(request.match_info["name"])
     check_stack_access(stack, caller.current_caller())
     return stack
+
+
+def _are_variables_in_use(view: StoreView, name: str) -> bool:
+    is_deployed = view.find(Stack, "name", name) or view.size(Service, "stack", name)
+    return bool(is_deployed or find_preview(view, name) or find_preview_group(view, name))
+
+
+def _check_names_are_new(stack: str, stored: Collection[str], names: Collection[str]) -> None:
+    """A name without a file also means the variables of that name in env files, which an update would replace."""
+    taken = {*map(plain_key, stored), *(split_variable_key(key)[1] for key in stored)}
+    for name in names:
+        if plain_key(name) in taken:
+            raise Conflict(
+                f"stack {stack} already has a variable {name}: change that one, or use another name", field="Name"
+            )
 
 
 def _variable_json(variable: StoredVariable, unapplied: Collection[str]) -> VariableJson:

@@ -49,6 +49,7 @@ from manager.stacks.deploys.apply_variables import plan_apply_variables
 from manager.stacks.deploys.capacity import add_capacity_errors_to_plan
 from manager.stacks.deploys.mounted_files import keep_unedited_files, with_service_files
 from manager.stacks.deploys.no_start import without_starting_services
+from manager.stacks.deploys.plan_id import check_plan_confirmed, identify_plan
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.deploys.ports import check_port_conflicts
 from manager.stacks.deploys.reported_notes import without_reported_notes
@@ -59,6 +60,11 @@ from manager.stacks.deploys.rollback import (
 from manager.stacks.deploys.side_effects import with_side_effects
 from manager.stacks.deploys.stale_deploy import identify_revision
 from manager.stacks.deploys.stops import DeployStopped, check_stops_accepted, with_stops_as_notes
+from manager.stacks.deploys.template_authors import (
+    authorize_new_values,
+    find_edited_deployment,
+    with_template_authors,
+)
 from manager.stacks.gitops.builds import describe_sync_failure
 from manager.stacks.gitops.commit_role import describe_commit_role
 from manager.stacks.gitops.gitops import (
@@ -200,9 +206,11 @@ class StacksApi(Endpoints):
 
         def build(view: StoreView) -> PlannedDeploy:
             run_checks(view, checked, Stage.TRANSACTION)
+            edited = find_edited_deployment(view, prepared, self._context.vault)
+            authored = with_template_authors(prepared, edited)
             if body.build_attempt:
-                return plan_commit_deploy(view, prepared, self._context.vault)
-            deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
+                return plan_commit_deploy(view, authored, self._context.vault)
+            deployment = with_kept_contents(view, name, authored.deployment, self._context.vault)
             unused = describe_unused_at_first_deploy(view, name, deployment, self._context.vault)
             deployment = replace(
                 deployment, notes=[*deployment.notes, *unused, *describe_possible_projects(view, prepared)]
@@ -214,6 +222,7 @@ class StacksApi(Endpoints):
                 )
             complete = keep_unedited_files(view, prepared._replace(deployment=deployment), self._context.vault)
             planned = plan_deploy(view, complete, self._context.vault)
+            authorize_new_values(view, name, edited, deployment, planned.changes)
             planned = with_following_note(view, planned, "deploy", "push the same files")
             if deployment.origin is None:
                 recording = record_shared_scope(view, name, self._context.vault)
@@ -281,6 +290,7 @@ class StacksApi(Endpoints):
             planned = plan_deploy(
                 view, prepared, self._context.vault, note=note, restored=revision, live_specs=live_specs
             )
+            variables.authorize(planned)
             for change in planned.changes:
                 if isinstance(change, PutObject) and isinstance(service := change.object, Service):
                     current = view.get(Service, service.id)
@@ -342,8 +352,9 @@ class StacksApi(Endpoints):
     async def _plan_or_apply(
         self, request: web.Request, build: Callable[[StoreView], PlannedDeploy], deployment: Deployment | None = None
     ) -> web.Response:
-        """Respond with the deploy's plan, and apply it unless the request is a `dry-run`."""
+        """Respond with the deploy's plan, and apply it unless the request is a `dry-run`, or confirms another `plan`."""
         dry_run, owners = http.query_bool(request, "dry-run"), await local_port_owners(request)
+        vault = self._context.vault
         if deployment and deployment.import_choice == IMPORT_PROJECT:
             owners = without_imported_ports(owners, deployment, self._context.node_id)
 
@@ -355,7 +366,10 @@ class StacksApi(Endpoints):
             planned = with_side_effects(view, planned)
             if dry_run:
                 check_no_second_data_store_starts(view, planned.changes)
-                return (), add_capacity_errors_to_plan(view, planned)
+                plan_id = identify_plan(view, vault, planned.plan, planned.changes)
+                return (), replace(add_capacity_errors_to_plan(view, planned), id=plan_id)
+
+            check_plan_confirmed(view, vault, planned.plan, planned.changes, request.query.get("plan"))
             changes = [*planned.changes]
             if deployment:
                 check_stops_accepted(planned.plan, deployment)

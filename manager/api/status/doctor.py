@@ -36,6 +36,7 @@ from manager.api.data_path.runner import check_data_path
 from manager.api.web.web_doctor import check_web_routes
 from manager.auth.ca.authorizer import PEER_KEY, is_manager_request
 from manager.context import Context
+from manager.findings.disks import repeats_disk_finding
 from manager.findings.finder import create_finder, list_production_subjects
 from manager.findings.finding import Finding
 from manager.findings.nodes import address_findings
@@ -80,7 +81,8 @@ class DoctorApi(Endpoints):
             if isinstance(response, UnreachableNode):
                 unreachable[node.id] = _unreachable_finding(response)
             else:
-                findings += [replace(finding, node=node_name(node)) for finding in response]
+                distinct = (finding for finding in response if not repeats_disk_finding(node, finding.text))
+                findings += [replace(finding, node=node_name(node)) for finding in distinct]
         silent = {finding.node for finding in unreachable.values()}
         findings += [finding for finding in data_path.findings if finding.node not in silent]
         checked = [node for node in nodes if node.id not in unreachable]

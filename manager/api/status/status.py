@@ -22,6 +22,7 @@ from common.responses.status import (
     ClusterStatusJson,
     DeployStatusJson,
     InterruptionJson,
+    MemoryKillsJson,
     ProblemJson,
     RestartsJson,
     ServiceStatusJson,
@@ -39,6 +40,8 @@ from manager.findings.development import development_notices
 from manager.findings.disks import low_disk_notices
 from manager.findings.finder import Subject, create_finder, order_findings
 from manager.findings.finding import Category, Finding, SubjectType
+from manager.findings.load import application_load_notices, cluster_load_notices
+from manager.findings.outdated_images import outdated_image_notices
 from manager.findings.services import describe_service_state, service_notices
 from manager.findings.store import add_store_failure, check_store
 from manager.findings.verdict import ServiceVerdict, public_hostnames
@@ -55,6 +58,7 @@ from manager.state.stack_policy import (
 )
 from manager.state.stacks.progress import describe_revision
 from manager.state.status.interruptions import find_last_interruption
+from manager.state.status.limit_reports import find_recent_memory_kills
 from manager.state.status.request_failures import is_checking_requests, list_broken_routes
 from manager.state.volumes.replica_lag import count_healthy_replicas
 from manager.state.volumes.volumes import find_volume_placement, last_backup_time, mounted_volume_names
@@ -142,18 +146,22 @@ class StatusApi(Endpoints):
         """Build the response. `view` is unrestricted, so only what belongs to `services` and `stacks` may be read from it."""
         finder = create_finder(self._context, view)
         placements = _volume_placements(view, services)
-        shows_cluster = not stack_name and caller.current_caller().role != caller.DEPLOY
+        sees_all_stacks = caller.current_caller().role != caller.DEPLOY
+        shows_cluster = sees_all_stacks and not stack_name
         notices = [notice for service in services for notice in service_notices(view, service)]
         notices += pending_choice_notices(view, placements)
         notices += development_notices(view, services, placements, self._context.hostname_checker)
         if shows_cluster:
             findings = finder.check_all()
             notices += cluster_backup_notices(view)
+            notices += cluster_load_notices(view, services)
         else:
             subjects: list[Subject] = [*services, *stacks, *placements]
-            findings = finder.check_applications(subjects)
+            findings = finder.check_applications(subjects, names_neighbors=sees_all_stacks)
             notices += cut_off_notices(view, services)
-            notices += low_disk_notices(view, subjects)
+            notices += application_load_notices(view, services, names_consumers=sees_all_stacks)
+            notices += low_disk_notices(view, subjects, names_consumer=sees_all_stacks)
+        notices += outdated_image_notices(view, services)
         findings = add_store_failure(findings, store_failure)
 
         levels = _service_levels(findings)
@@ -220,11 +228,14 @@ def _finding_json(finding: Finding, visible_stacks: set[str]) -> ProblemJson:
             "Commit": problem.commit,
             "RestrictingUser": problem.restricting_user,
             "Warnings": problem.warnings,
+            "AdminCommand": problem.admin_command,
         }
     if kind.alert_topic and (finding.cause or finding.deploy_problem):
         described["Alert"] = {"Topic": kind.alert_topic, "About": finding.labeled_alert_subject}
     if finding.cause:
         described["Cause"] = {"Kind": finding.cause.kind, "Registry": finding.cause.registry}
+    if finding.upgrade:
+        described["Upgrade"] = finding.upgrade.to_json()
     return described
 
 
@@ -252,6 +263,7 @@ def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict, le
         "Ready": health.serving + health.done,
         "Desired": health.desired,
         "Restarts": optional_struct_json(verdict.restarts, RestartsJson),
+        "MemoryKills": optional_struct_json(find_recent_memory_kills(view, service), MemoryKillsJson),
         "LastInterruption": _interruption_json(view, service),
         "URLs": service_urls(view, service),
         "Ports": serializers.service_json(service)["Endpoint"].get("Ports", []),

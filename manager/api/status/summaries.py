@@ -19,6 +19,7 @@ from manager.state.cluster_version import get_node_version
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.services.health import ServiceHealth, assess_health
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
+from manager.state.status.limit_reports import RecentMemoryKills, find_recent_memory_kills
 from manager.state.status.problems import find_port_problem
 from manager.state.status.recent_restarts import RecentRestarts, find_recent_restarts
 from manager.state.tasks.canary import awaits_approval
@@ -87,6 +88,7 @@ class ServiceSummary(ObjectSummary, frozen=True, gc=False):
     port_problem: str = ""
     host_ports: list[str] = []  # the `ports` that are published only on the nodes of the tasks
     restarts: RecentRestarts | None = None
+    memory_kills: RecentMemoryKills | None = None
     maintenance: bool = False
     maintenance_routes: list[str] = []  # the addresses that the route option closes
     excused: bool = False
@@ -173,6 +175,7 @@ def summarize_service(view: StoreView, service: Service) -> ServiceSummary:
         else 0,
         port_problem=f"{port_problem.text}: {port_problem.remedy}" if port_problem else "",
         restarts=find_recent_restarts(view, service),
+        memory_kills=find_recent_memory_kills(view, service),
         excused=is_failed_secondary_job(view, service),
     )
 

@@ -18,10 +18,8 @@ from aiohttp import web
 
 from common.api import http
 from common.auth import caller
-from common.auth.redaction import redact_json_lines
 from common.model import Node, Service, Stack, Task, VolumePlacement
 from common.model.kinds import kind_noun
-from manager.api.access.private_values import PRIVATE_VALUES
 from manager.api.base import Endpoints
 from manager.api.status.summaries import (
     ObjectSummary,
@@ -52,9 +50,7 @@ class ClusterWatchApi(Endpoints):
         return [web.get(PATH, self.watch)]
 
     async def watch(self, request: web.Request) -> web.StreamResponse:
-        updates = self._stream_updates(request.query.get("stack", ""))
-        if caller.current_caller().role == caller.VIEW:  # the errors of tasks quote the commands of hooks
-            updates = redact_json_lines(updates, request.app[PRIVATE_VALUES].read)
+        updates = self._stream_updates(request.query.get("stack", ""), http.query_bool(request, "kinds"))
         return await http.stream_response(request, updates, "application/x-ndjson")
 
     def _view(self, stack: str) -> StoreView:
@@ -65,8 +61,11 @@ class ClusterWatchApi(Endpoints):
         event = event_for_caller(view, caller.current_caller(), event)
         return event_for_stacks(view, (stack,), event) if stack else event
 
-    async def _stream_updates(self, stack: str) -> AsyncGenerator[bytes, None]:
-        """Yield the lines of the stream. If `stack` is set, the services and tasks of other stacks are omitted."""
+    async def _stream_updates(self, stack: str, names_kinds: bool) -> AsyncGenerator[bytes, None]:
+        """Yield the lines of the stream. If `stack` is set, the services and tasks of other stacks are omitted.
+
+        With `names_kinds`, a line also names the kinds of objects that a commit changed, so that a client can fetch them again.
+        """
         events, view = self._context.store.watch(), self._view(stack)
         errors, services = (
             node_network_errors(view),
@@ -99,12 +98,20 @@ class ClusterWatchApi(Endpoints):
                 )
             else:
                 event = self._scope_event(stack, event)
-                if changed := summarize_store_commit(self._view(stack), event, errors, services):
+                changed = summarize_store_commit(self._view(stack), event, errors, services)
+                if names_kinds and (kinds := _list_changed_kinds(event)):
+                    changed["kinds"] = kinds
+                if changed:
                     yield _encode_line("change", revision=event.revision, **changed)
 
 
+def _list_changed_kinds(event: CommitEvent) -> list[str]:
+    """Nodes and tasks are omitted: they change constantly, and their summaries show what matters."""
+    return sorted({kind_noun(type(change.object)) for change in event.changes} - {"node", "task"})
+
+
 def _changes_with_time(service: ServiceSummary) -> bool:
-    return service.health.state != HEALTHY or service.restarts is not None
+    return service.health.state != HEALTHY or service.restarts is not None or service.memory_kills is not None
 
 
 def _loop_time() -> float:

@@ -12,10 +12,11 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.api.response_values import timestamp_json
+from common.api.timestamps import parse_timestamp_ns
 from common.auth.caller import DEPLOY, current_caller
-from common.errors import NotFound
+from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service
-from common.protocol.wire import LoadRequest, NotableRequest, RouteSample
+from common.protocol.wire import LoadRequest, NotableRequest, RequestFilter, RouteSample
 from common.responses.web import (
     NotableRequestJson,
     NotableRequestsJson,
@@ -23,17 +24,20 @@ from common.responses.web import (
     RouteHistoryJson,
     RoutePointJson,
 )
-from common.web.request_history import latency_percentile, select_latest_requests
+from common.web.notable_requests import parse_statuses, summarize_requests
+from common.web.request_history import latency_percentile
 from manager.api.base import Endpoints
 from manager.api.status.usage import list_manager_names, parse_history_range
 from manager.dispatcher.usage.points import UsagePoint, resample_points
 from manager.stacks.revisions import find_stack
+from manager.state.cluster_version import check_cluster_version
 from manager.state.lookup import node_name, proxy_node_ids, service_name, stack_name_of
 from manager.state.web.served_routes import served_web_routes
 from manager.store.base import StoreView
 
 HISTORY_PATH = "/shoal/v1/cluster/web/history"
 REQUESTS_PATH = "/shoal/v1/cluster/web/requests"
+MAX_LISTED_PATHS = 50  # for each status
 
 
 class WebHistoryApi(Endpoints):
@@ -70,9 +74,13 @@ class WebHistoryApi(Endpoints):
     async def list_requests(self, request: web.Request) -> web.Response:
         routes = self._find_routes(request.query.get("route", ""), request.query.get("host", ""))
         view = self._context.store.view()
+        selection = _parse_request_filter(request)
+        if selection != RequestFilter():
+            check_cluster_version(view, "0.9.0", "filtering requests")
+
         names = {node.id: node_name(node) for node in view.all(Node)} if routes else {}
         reports = await self._context.dispatcher.query_loads(
-            dict.fromkeys(names, LoadRequest(notable_routes=[*routes]))
+            dict.fromkeys(names, LoadRequest(notable_routes=[*routes], notable_filter=selection))
         )
 
         by_node = {id: report.notable for id, report in reports.items() if report.notable is not None}
@@ -81,8 +89,10 @@ class WebHistoryApi(Endpoints):
             own_services = {service.id for service in self._context.view.all(Service)}
             requests = [each for each in requests if each.service_id in own_services]
 
+        summary = summarize_requests(requests, MAX_LISTED_PATHS)
         listing: NotableRequestsJson = {
-            "Requests": [_request_json(view, each, names[each.node_id]) for each in select_latest_requests(requests)],
+            "Requests": [_request_json(view, each, names[each.node_id]) for each in summary],
+            "Total": sum(each.count for each in summary),
             "Missing": sorted(name for id, name in names.items() if id not in by_node),
         }
         return http.json_response(listing)
@@ -98,6 +108,22 @@ class WebHistoryApi(Endpoints):
         if (address or host) and not routes:
             raise NotFound(f"route {address or host} not found: run `shoal web ls` to list the routes")
         return routes
+
+
+def _parse_request_filter(request: web.Request) -> RequestFilter:
+    selection = RequestFilter(
+        since=parse_timestamp_ns(request.query.get("since") or "0") / 1e9,
+        until=parse_timestamp_ns(request.query.get("until") or "0") / 1e9,
+        path=request.query.get("prefix", ""),
+        statuses=parse_statuses(filter(None, request.query.getall("status", []))),
+    )
+    if selection.until and selection.until < selection.since:
+        raise InvalidArgument("the period ends before it begins: swap since and until")
+    if selection.path and (not selection.path.startswith("/") or "?" in selection.path):
+        raise InvalidArgument(
+            f"invalid path {selection.path!r}: use the beginning of a path without a query, as in /api"
+        )
+    return selection
 
 
 def _list_deploys(view: StoreView, services: Iterable[Service], since: int) -> list[RouteDeployJson]:
@@ -126,6 +152,8 @@ def _point_json(at: int, sample: RouteSample) -> RoutePointJson:
 def _request_json(view: StoreView, request: NotableRequest, node: str) -> NotableRequestJson:
     return {
         "Time": timestamp_json(datetime.fromtimestamp(request.at, UTC)),
+        "FirstTime": timestamp_json(datetime.fromtimestamp(request.earliest_at, UTC)),
+        "Count": request.count,
         "Route": request.route,
         "Method": request.method,
         "Path": request.path,

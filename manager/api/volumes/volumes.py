@@ -21,6 +21,7 @@ from common.responses.volumes import (
     ComposeEntryJson,
     VolumeLossJson,
     VolumePlacementJson,
+    VolumeReplicaJson,
     VolumeWithEntryJson,
 )
 from common.text.sizes import format_size
@@ -37,6 +38,7 @@ from manager.state.references import ReferenceReason, find_references, referenci
 from manager.state.scoped_view import StackOwnership
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.slot_pins import describe_pin_reasons, repin_command
+from manager.state.volumes.volume_lineage import list_current_replicas
 from manager.state.volumes.volume_losses import (
     describe_volume_loss,
     find_abandoned_data,
@@ -51,7 +53,7 @@ from manager.state.volumes.volumes import (
     last_backup_time,
     services_pinned_to_volume,
 )
-from manager.store.base import Change, PutObject, StoreView
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.store.indices import TEMPLATE_KEY
 from manager.validation.in_use import check_volume_unused
 
@@ -87,6 +89,8 @@ class VolumesApi(Endpoints):
         names = sorted({*view.sizes(Node, "volume"), *(placement.spec.name for placement in view.all(VolumePlacement))})
         if http.query_bool(request, "lost"):
             names = sorted(placement.spec.name for placement in view.find(VolumePlacement, "lost", "true"))
+        if only := request.query.get("name"):
+            names = [name for name in names if name == only]
         if user.role == DEPLOY:
             names = [name for name in names if user.has_stack(owners.owner_of_name(name))]
 
@@ -107,23 +111,41 @@ class VolumesApi(Endpoints):
         return await self._commit_and_respond(change)
 
     async def remove(self, request: web.Request) -> web.Response:
-        """Remove a volume and its replicas from all nodes. Nodes that are down remove them when they return."""
+        """Remove a volume and its replicas from all nodes. Nodes that are down remove them when they return.
+
+        The local daemon sets `exists` if a node has the volume, which the managers may not know (worker/api/cluster/volumes.py).
+        """
         name = request.match_info["name"]
-        return await self._commit_and_respond(lambda view: (_remove_volume(view, name), None))
+        exists = http.query_bool(request, "exists")
+        return await self._commit_and_respond(lambda view: (_remove_volume(view, name, exists=exists), None))
 
     async def move(self, request: web.Request) -> web.Response:
         body, name = await http.read_json(request, MoveVolumeRequest), request.match_info["name"]
         return await self._commit_and_respond(lambda view: (move_volume(view, name, body.node), None))
 
 
-def _remove_volume(view: StoreView, name: str) -> Sequence[Change]:
-    if find_volume_placement(view, name) is None and not view.size(Node, "volume", name):
+def _remove_volume(view: StoreView, name: str, *, exists: bool) -> Sequence[Change]:
+    """Replace any earlier request, which a node may have declined."""
+    if not exists and find_volume_placement(view, name) is None and not view.size(Node, "volume", name):
         raise NotFound(f"no such volume: {name}", ("volume", name))
     if owner := find_volume_owner(view, name):
         raise Conflict(f"volume {name} is in use by service {owner.service_name}", ("volume", name))
     check_volume_unused(view, name)
-    existing = view.find(Volume, "name", name)
-    return [] if existing else [PutObject(Volume(id=random_object_id(), spec=VolumeSpec(name=name)))]
+    request = Volume(id=random_object_id(), spec=VolumeSpec(name=name))
+    return [*map(DeleteObject, view.find(Volume, "name", name)), PutObject(request)]
+
+
+def _list_removing_nodes(view: StoreView, name: str, placement: VolumePlacement | None) -> list[str]:
+    """Return the names of the nodes that have yet to delete the volume or their replica of it."""
+    nodes = [
+        node
+        for request in view.find(Volume, "name", name)
+        for node in view.find(Node, "volume", name)
+        if request.id not in node.description.removed_volumes
+    ]
+    if placement and placement.pending_removal:
+        nodes += filter(None, (view.get(Node, id) for id in placement.states if id != placement.primary))
+    return sorted({node_name(node) for node in nodes})
 
 
 def move_volume(view: StoreView, name: str, target: str) -> Sequence[Change]:
@@ -199,9 +221,11 @@ def _volume_json(view: StoreView, name: str, services: Iterable[str]) -> Cluster
         "Name": name,
         "Home": _node_name_by_id(view, placement.primary) if placement else "",
         "Nodes": [
-            {"Name": node_name(node), "State": node.status.state} for node in sorted(nodes.values(), key=node_name)
+            {"ID": node.id, "Name": node_name(node), "State": node.status.state}
+            for node in sorted(nodes.values(), key=node_name)
         ],
         "Services": sorted(services),
+        "Removing": _list_removing_nodes(view, name, placement),
     }
 
 
@@ -220,11 +244,7 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> VolumePlacem
         "Size": volume_size(placement),
         "Wanted": placement.spec.copies,
         "Copies": [
-            {
-                "Node": _node_name_by_id(view, id),
-                "State": _node_state(view, id),
-                "Taken": optional_timestamp_json(optional_time(state.taken_at)),
-            }
+            _replica_json(view, placement, id, state)
             for id, state in replicas.items()
             if id in placement.replicas or state.taken_at != EPOCH
         ],
@@ -241,6 +261,17 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> VolumePlacem
         if primary.backup_started_at != EPOCH
         else None,
     }
+
+
+def _replica_json(view: StoreView, placement: VolumePlacement, node_id: str, state: VolumeState) -> VolumeReplicaJson:
+    replica: VolumeReplicaJson = {
+        "Node": _node_name_by_id(view, node_id),
+        "State": _node_state(view, node_id),
+        "Taken": optional_timestamp_json(optional_time(state.taken_at)),
+    }
+    if state.taken_at != EPOCH and node_id not in list_current_replicas(placement):
+        replica["Outdated"] = True
+    return replica
 
 
 def _loss_json(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> VolumeLossJson:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -11,10 +12,13 @@ from common.api import http
 from common.api.response_values import timestamp_json
 from common.auth import caller
 from common.auth.redaction import without_secrets
+from common.errors import InvalidArgument, errors_of_field
 from common.model import Node, Service, WebRoute
 from common.model.web import HTTP_PORT, HTTPS_PORT, TLS_OFF
+from common.notation.web import parse_web_route
 from common.protocol.checkup import ERROR
 from common.responses.web import RouteJson
+from common.specs.route_checks import check_web_route
 from common.web.idn import display_hostname
 from common.web.service_routes import is_localhost_name
 from manager.api.base import Endpoints
@@ -32,7 +36,24 @@ PATH = "/shoal/v1/cluster/web"
 
 class WebRoutesApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(PATH, self.list), web.get(f"{PATH}/ready", self.wait_until_ready)]
+        return [
+            web.get(PATH, self.list),
+            web.get(f"{PATH}/ready", self.wait_until_ready),
+            web.get(f"{PATH}/check", self.check_route),
+        ]
+
+    async def check_route(self, request: web.Request) -> web.Response:
+        """Reject an `address` or a `port` that a deploy would reject in a route. Both are optional."""
+        try:
+            route = msgspec.convert(parse_web_route(request.query.get("address", "example.com")), WebRoute)
+        except ValueError as error:
+            raise InvalidArgument(str(error), field="Address") from None
+        with errors_of_field("Address"):
+            check_web_route(route)
+        with errors_of_field("Port"):
+            port = http.query_int(request, "port") or 0
+            check_web_route(replace(route, port=port))
+        return http.json_response({})
 
     async def list(self, request: web.Request) -> web.Response:
         checker = self._context.hostname_checker

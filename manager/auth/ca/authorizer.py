@@ -20,6 +20,7 @@ from common.identity.requests import JOIN_PATH, RENEW_EXPIRED_PATH, RENEW_PATH, 
 from common.identity.tls import LOCKED_ROLE, PeerIdentity, peer_from_request
 from common.model import Cluster, Node
 from common.protocol import (
+    access_audit,
     attachment_api,
     checkup,
     doctor,
@@ -40,6 +41,7 @@ NODE_PATHS = (
         {
             RENEW_PATH,
             SESSION_PATH,
+            access_audit.PATH,
             attachment_api.ATTACHMENTS_PATH,
             attachment_api.NETWORK_LOOKUP_PATH,
             doctor.CLUSTER_DOCTOR_PATH,

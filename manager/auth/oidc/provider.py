@@ -31,6 +31,11 @@ KEY_REFETCH_INTERVAL = 30.0  # minimum seconds between key fetches for an unknow
 _MAX_ERROR_LENGTH = 200  # characters
 T = TypeVar("T")
 _SCOPES = ("openid", "profile", "email", "groups", "offline_access")
+_DEX_UNKNOWN_TOKEN = "is invalid or has already been claimed by another client"
+
+
+class TokenSuperseded(Unauthorized):
+    """The provider keeps one refresh token per user, and has rejected this one as it does after a later sign-in."""
 
 
 class DiscoveryDocument(msgspec.Struct, frozen=True):
@@ -88,14 +93,16 @@ class OidcProvider:
             raise Unauthorized("OIDC provider returned no ID token: configure the client for OpenID Connect")
         return await self._build_identity(tokens, await self._verify_claims(tokens.id_token, nonce))
 
-    async def refresh_identity(self, refresh: str, subject: str) -> OidcIdentity:
-        """Fetch a user's current identity with a refresh token. Raises Unauthorized if the provider rejects it, or Unavailable."""
-        tokens = await self._request_tokens(grant_type="refresh_token", refresh_token=refresh)
+    async def redeem_refresh_token(self, refresh: str) -> _TokenResponse:
+        """Exchange a refresh token, which the provider may replace. Raises Unauthorized if it rejects the token, or Unavailable."""
+        return await self._request_tokens(grant_type="refresh_token", refresh_token=refresh)
+
+    async def fetch_identity(self, tokens: _TokenResponse, subject: str) -> OidcIdentity:
+        """Return a user's current identity, given the result of `redeem_refresh_token`. Raises Unauthorized or Unavailable."""
         claims = await self._verify_claims(tokens.id_token) if tokens.id_token else {"sub": subject}
         if claims["sub"] != subject:
             raise Unauthorized("invalid ID token: it was issued for another user")
-        identity = await self._build_identity(tokens, claims)
-        return identity if identity.refresh else identity._replace(refresh=refresh)
+        return await self._build_identity(tokens, claims)
 
     async def _build_identity(self, tokens: _TokenResponse, claims: dict[str, Any]) -> OidcIdentity:
         """Build the identity from the claims, querying the userinfo endpoint for any that the ID token lacks."""
@@ -188,6 +195,8 @@ def _parse_error(status: int, body: bytes) -> ShoalError:
     """Convert an error response (RFC 6749, section 5.2). A rejected code or token becomes Unauthorized, and all else Unavailable.
 
     Dex reports a revoked or expired refresh token as `invalid_request` with status 400, and its own failures with status 500.
+    Only its description tells a superseded token from an expired one, and from other providers' rejections. A token that was
+    revoked at Dex gets the same description. Some of Dex's revisions send it with `invalid_grant`.
     """
     try:
         fields = msgspec.json.decode(body, type=dict[str, Any])
@@ -197,8 +206,10 @@ def _parse_error(status: int, body: bytes) -> ShoalError:
     message = f"{code}: {fields['error_description']}" if fields.get("error_description") else code
     sanitized = sanitize_line(message)[:_MAX_ERROR_LENGTH]
     is_rejected = code == "invalid_grant" or (code, status) == ("invalid_request", 400)
-    kind = Unauthorized if is_rejected else Unavailable
-    return kind(f"OIDC provider rejected the request ({sanitized})")
+    text = f"OIDC provider rejected the request ({sanitized})"
+    if not is_rejected:
+        return Unavailable(text)
+    return TokenSuperseded(text) if _DEX_UNKNOWN_TOKEN in message else Unauthorized(text)
 
 
 def _read_client_secret(file: str) -> str:

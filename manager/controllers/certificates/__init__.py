@@ -18,6 +18,9 @@ separate certificate, so that they do not block the others. Changing the CA make
 certificate is failing, reachability.py probes its hostnames, and brings the retry forward when one starts to reach the cluster.
 On a development node, deferral.py holds the first order back until then.
 
+Each name from a route's `hostnames_from` has a certificate of its own, which manager/loops/listed_hostnames.py creates and deletes.
+listed_probes.py checks the name's DNS, and listed_orders.py orders it.
+
 A certificate that no route uses is not renewed. It is deleted once it has expired and `find_references` finds no rollback that
 needs it (manager/state/web/web_certificates.py).
 """

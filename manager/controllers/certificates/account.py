@@ -46,6 +46,10 @@ class AcmeUnreachableError(AcmeError):
     """A request got no valid response, so a pending order can still be completed."""
 
 
+class AcmeProcessingError(AcmeError):
+    """The CA has validated the order, and is still issuing its certificate. A new order would wait from the start."""
+
+
 class DnsChallenge(NamedTuple):
     """Holds the TXT record that the CA expects for a hostname. `allows_http` means that it also offers HTTP-01."""
 

@@ -6,6 +6,7 @@ Orders are serialized as JSON between steps, so that another manager can resume 
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
@@ -26,13 +27,20 @@ from common.identity.x509_utils import load_certificate, private_key_to_pem
 from common.model.web import DNS_01, HTTP_01
 from common.net.error_messages import describe_request_error
 from common.net.outbound_adapter import configure_requests_session
+from common.net.retry_after import parse_retry_after
 from common.version import USER_AGENT
-from manager.controllers.certificates.account import AcmeAccount, AcmeError, AcmeUnreachableError, DnsChallenge
+from manager.controllers.certificates.account import (
+    AcmeAccount,
+    AcmeError,
+    AcmeProcessingError,
+    AcmeUnreachableError,
+    DnsChallenge,
+)
 
 VALIDATION_TIMEOUT = timedelta(minutes=3)  # for all hostnames of an order
+ISSUANCE_TIMEOUT = timedelta(minutes=3)  # for one attempt
 REQUEST_TIMEOUT = 30  # seconds
 MAX_NONCE_RETRIES = 5
-_RETRY_AFTER_PATTERN = re.compile(r"retry after (\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d) UTC", re.IGNORECASE)
 _HOSTNAME_PATTERN = re.compile(r"(?:\*\.)?[\w-]+(?:\.[\w-]+)+")
 
 
@@ -79,28 +87,32 @@ def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
         _load_jwk(account.key), registration, ES256, user_agent=USER_AGENT, timeout=REQUEST_TIMEOUT
     )
     configure_requests_session(net.session, account.roots)
+    last_response: deque[requests.Response] = deque(maxlen=1)  # the library's errors omit the headers
+    net.session.hooks["response"].append(lambda response, **_: last_response.append(response))
     with net.session:
         try:
             yield client.ClientV2(client.ClientV2.get_directory(account.directory, net), net)
         except errors.IssuanceError as error:
             raise _convert_problem(error.error) from None
         except messages.Error as error:
-            problem = _convert_problem(error)
+            problem = _convert_problem(error, _read_retry_time(last_response[0]))
             raise AcmeUnreachableError(problem.message) if error.code == "serverInternal" else problem from None
-        except errors.TimeoutError:
-            raise AcmeError("timed out waiting for the CA to issue the certificate") from None
         except (errors.ClientError, requests.RequestException, ValueError) as error:
             raise AcmeUnreachableError(f"ACME request failed: {describe_request_error(error)}") from None
         except errors.Error as error:
             raise AcmeError(f"ACME request failed: {describe_request_error(error)}") from None
 
 
-def _convert_problem(error: messages.Error) -> AcmeError:
+def _read_retry_time(response: requests.Response) -> datetime | None:
+    now = datetime.now(UTC)
+    seconds = parse_retry_after(response.headers.get("Retry-After", ""), now)
+    return now + timedelta(seconds=seconds) if seconds else None
+
+
+def _convert_problem(error: messages.Error, retry_after: datetime | None = None) -> AcmeError:
     detail = str(error.detail or error.description or error)
     names = [problem.identifier.value for problem in error.subproblems or () if problem.identifier]
     names = names or _HOSTNAME_PATTERN.findall(detail)  # Let's Encrypt reports a single hostname only in the text
-    match = _RETRY_AFTER_PATTERN.search(detail)
-    retry_after = datetime.fromisoformat(f"{match[1]}T{match[2]}+00:00") if match else None
     is_rejected = error.code in ("rejectedIdentifier", "caa")
     text = f"the CA rejected the request: {detail}"
     return AcmeError(text, names, retry_after, is_hostname_rejected=is_rejected, problem_type=error.code or "")
@@ -227,7 +239,21 @@ def complete_acme_order(account: AcmeAccount, order: str, dns: Mapping[str, str]
         except (errors.ValidationError, errors.TimeoutError):
             if error := _find_validation_error(_poll_authorizations(acme, resource), dns, http):
                 raise error from None
-        return str(acme.finalize_order(resource, datetime.now() + VALIDATION_TIMEOUT).fullchain_pem)
+        return _download_certificate(acme, resource)
+
+
+def _download_certificate(acme: client.ClientV2, order: messages.OrderResource) -> str:
+    """Finalize the order unless an earlier attempt has, and wait for its certificate chain."""
+    current = messages.Order.from_json(_post(acme, order.uri, None).json())
+    if current.status == messages.STATUS_READY:
+        acme.begin_finalization(order)
+
+    try:
+        return str(acme.poll_finalization(order, datetime.now() + ISSUANCE_TIMEOUT).fullchain_pem)
+    except errors.TimeoutError:
+        if current.expires and current.expires <= datetime.now(UTC):
+            raise AcmeError("the order expired before the CA issued the certificate") from None
+        raise AcmeProcessingError("the CA has accepted the order, but has not issued the certificate yet") from None
 
 
 def _is_unanswered(authz: messages.AuthorizationResource) -> bool:

@@ -23,8 +23,9 @@ from manager.dispatcher.proxy_config import affected_proxy_object_ids
 from manager.state.stack_policy import owner_policy
 from manager.state.vault import Vault
 from manager.state.web.certificate_budget import find_budget_wait
-from manager.state.web.web_certificates import get_web_config, names_in_use
-from manager.store.base import ObjectChange, PutObject, Store, StoreView
+from manager.state.web.certificate_records import split_certificate
+from manager.state.web.web_certificates import get_web_config, list_declared_certificates, names_in_use
+from manager.store.base import ObjectChange, PutObject, Store, StoredObject, StoreView
 from manager.store.retry import commit_with_retry
 
 BATCH_DELAY = 2.0  # seconds; hostnames added within this window share a certificate
@@ -56,7 +57,7 @@ class CertificatePlanner(Controller):
         if any(desired.reconcile_certificates(self._store.view())):
             await asyncio.sleep(BATCH_DELAY)
             await commit_with_retry(self._store, desired.reconcile_certificates, leading=True)
-        return POLL_INTERVAL if self._store.view().count(WebCertificate) else None
+        return POLL_INTERVAL if list_declared_certificates(self._store.view()) else None
 
 
 class AcmeContactUpdater(Controller):
@@ -87,9 +88,8 @@ class CertificateIssuer(Controller):
 
     name = "certificates"
     duty = Duty.WEB_CERTIFICATE
-    kinds = (WebCertificate, Cluster, Service, PreviewGroup)
+    kinds: tuple[type[StoredObject], ...] = (WebCertificate, Cluster, Service, PreviewGroup)
     max_concurrent = MAX_CONCURRENT_ORDERS
-    serves_previews = False
 
     def __init__(self, store: Store, vault: Vault, probe: ReachabilityProbe) -> None:
         self._store = store
@@ -99,20 +99,24 @@ class CertificateIssuer(Controller):
         self._retrying: set[str] = set()
 
     def start(self, view: StoreView) -> Iterable[str]:
-        return [certificate.id for certificate in view.all(WebCertificate)]
+        return [certificate.id for certificate in list_declared_certificates(view)]
+
+    def _is_responsible(self, view: StoreView, certificate: WebCertificate) -> bool:
+        return not certificate.listing and not owner_policy(view, certificate).group
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         if isinstance(change.object, WebCertificate):
-            return (change.object.id,)
+            return affected_proxy_object_ids(change)
         if not any(affected_proxy_object_ids(change)):
             return ()
         view = self._store.view()  # a route may use an idle certificate again, or the CA may have changed
-        return [cert.id for cert in view.all(WebCertificate) if desired.renewal_due_time(view, cert) <= view.now]
+        certificates = list_declared_certificates(view)
+        return [cert.id for cert in certificates if desired.renewal_due_time(view, cert) <= view.now]
 
     async def sync(self, key: str) -> float | None:
         view = self._store.view()
         certificate = view.get(WebCertificate, key)
-        if certificate is None or bool(owner_policy(view, certificate).group) != self.serves_previews:
+        if certificate is None or not self._is_responsible(view, certificate):
             self._next_ari_check.pop(key, None)
             self._first_orders.forget(key)
             return None
@@ -125,7 +129,7 @@ class CertificateIssuer(Controller):
             return min(remaining, POLL_INTERVAL)
         if idle := {*certificate.spec.names} - {*names}:
             await update_certificate(
-                self._store, key, lambda cert: map(PutObject, desired.split_certificate(cert, idle, self._vault))
+                self._store, key, lambda cert: map(PutObject, split_certificate(cert, idle, self._vault))
             )
             return BATCH_DELAY
 
@@ -203,11 +207,13 @@ class PreviewCertificateIssuer(CertificateIssuer):
 
     name = "preview certificates"
     max_concurrent = MAX_CONCURRENT_PREVIEW_ORDERS
-    serves_previews = True
 
     def __init__(self, store: Store, vault: Vault, probe: ReachabilityProbe) -> None:
         super().__init__(store, vault, probe)
         self._budget_lock = asyncio.Lock()
+
+    def _is_responsible(self, view: StoreView, certificate: WebCertificate) -> bool:
+        return bool(owner_policy(view, certificate).group)
 
     async def _issue_or_record_failure(self, certificate: WebCertificate) -> float | None:
         if certificate.order or await self._reserve_budget(certificate):

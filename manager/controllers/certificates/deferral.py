@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from common.aio.backoff import backoff_delay
 from common.model import WebCertificate
 from common.model.web import LETS_ENCRYPT
-from manager.controllers.certificates import desired
 from manager.controllers.certificates.persistence import update_certificate
 from manager.controllers.certificates.reachability import ReachabilityProbe
 from manager.state.vault import Vault
+from manager.state.web.certificate_records import split_certificate
 from manager.state.web.web_certificates import get_web_config
 from manager.store.base import PutObject, Store, StoreView
 from manager.validation.node_policy import is_development_cluster
@@ -80,7 +80,7 @@ class FirstOrderGate:
         if not names:
             return
         if len(names) < len(certificate.spec.names):
-            reachable, certificate = desired.split_certificate(certificate, names, self._vault)
+            reachable, certificate = split_certificate(certificate, names, self._vault)
             yield PutObject(replace(reachable, is_deferred=False))
         elif certificate.is_deferred:
             return

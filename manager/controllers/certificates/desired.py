@@ -7,7 +7,7 @@ stack, and production never depends on a preview's certificate. The dashboard's 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
@@ -17,8 +17,8 @@ from common.aio.backoff import backoff_delay
 from common.ids import random_object_id
 from common.model import EPOCH, Service, WebCertificate, WebCertificateSpec, WebConfig
 from common.model.web import DNS_01, HTTP_01
-from common.web.service_routes import covers_hostname
-from manager.controllers.certificates.account import AcmeError, AcmeUnreachableError
+from common.web.service_routes import covers_hostname, registered_domain
+from manager.controllers.certificates.account import AcmeError, AcmeProcessingError, AcmeUnreachableError
 from manager.controllers.certificates.dns_wait import MAX_WAIT, ChallengePlan
 from manager.state.previews.preview_wildcards import preview_groups_by_wildcard
 from manager.state.stack_policy import (
@@ -32,14 +32,16 @@ from manager.state.web.certificate_budget import (
     list_domain_certificates,
     list_issuance_times,
     next_time_within_limit,
-    registered_domain,
 )
+from manager.state.web.certificate_records import new_certificate, split_certificate
 from manager.state.web.dashboard_domain import find_dashboard_certificate, get_dashboard_domain
+from manager.state.web.listed_hostnames import find_listed_certificate
 from manager.state.web.web_certificates import (
     hostnames_needing_certificates,
     is_certificate_referenced,
     is_from_previous_ca,
     is_overdue,
+    list_declared_certificates,
     list_route_certificates,
     names_in_use,
 )
@@ -90,7 +92,7 @@ def reconcile_certificates(view: StoreView) -> Iterator[Change]:
     for requester in sorted(required):  # production and groups come before the previews that their wildcards cover
         usable = [each for each in certificates if requester.group or not owner_policy(view, each).group]
         for names in _batch_hostnames(_find_missing_hostnames(view, required[requester], usable)):
-            new = replace(_new_certificate(names), preview_group=requester.group)
+            new = replace(new_certificate(names), preview_group=requester.group)
             certificates.append(new)
             yield PutObject(new)
 
@@ -104,7 +106,7 @@ def _reconcile_dashboard_certificate(view: StoreView) -> Iterator[Change]:
         spec = WebCertificateSpec(name=f"dashboard-{domain.id}.{domain.hostname}", names=[domain.hostname])
         yield PutObject(WebCertificate(id=random_object_id(), spec=spec, dashboard_domain_id=domain.id))
 
-    for certificate in view.all(WebCertificate):
+    for certificate in list_declared_certificates(view):
         is_retired = certificate.dashboard_domain_id and not names_in_use(view, certificate)
         if is_retired and not certificate.dns_records:
             yield DeleteObject(certificate)
@@ -137,6 +139,7 @@ def _find_missing_hostnames(view: StoreView, required: list[str], certificates: 
         (failing if is_failing else provided).update(certificate.spec.names)
 
     missing = [name for name in required if name not in failing and not covers_hostname(provided, name)]
+    missing = [name for name in missing if not find_listed_certificate(view, name)]  # the route is about to get it
     wildcards = {name.removeprefix("*.") for name in missing if name.startswith("*.")}
     return [name for name in missing if name.startswith("*.") or name.partition(".")[2] not in wildcards]
 
@@ -148,10 +151,6 @@ def _batch_hostnames(hostnames: list[str]) -> Iterator[list[str]]:
             yield names[start : start + MAX_NAMES_PER_CERTIFICATE]
 
 
-def _new_certificate(names: list[str]) -> WebCertificate:
-    return WebCertificate(id=random_object_id(), spec=WebCertificateSpec(name=names[0], names=names))
-
-
 def renewal_due_time(view: StoreView, certificate: WebCertificate) -> datetime:
     return EPOCH if is_from_previous_ca(view, certificate) else certificate.renew_at
 
@@ -161,7 +160,7 @@ def next_acme_order_time(view: StoreView, certificate: WebCertificate) -> dateti
     at = max(renewal_due_time(view, certificate), certificate.retry_at)
     if at <= view.now and (wait := find_budget_wait(view, certificate)):
         return wait.until
-    if certificate.chain and not is_from_previous_ca(view, certificate):
+    if certificate.listing or (certificate.chain and not is_from_previous_ca(view, certificate)):
         return at
 
     others = list_domain_certificates(view, registered_domain(certificate.spec.name))
@@ -180,8 +179,13 @@ def record_issuance(
     """Return the certificate with a new chain. `validity` is its validity period, and `renew_at` is the CA's suggested renewal time."""
     since, until = validity
     renew_after = (until - since) / 2 if until - since <= SHORT_LIFETIME else (until - since) * 2 / 3
+    listing = certificate.listing
+    if listing:
+        is_renewal = certificate.chain and certificate.directory in ("", directory)
+        listing = replace(listing, dns_problem="", first_issued_at=listing.first_issued_at if is_renewal else since)
     return replace(
         certificate,
+        listing=listing,
         directory=directory,
         chain=chain,
         sealed_key=sealed_key,
@@ -228,12 +232,10 @@ def _schedule_retry(certificate: WebCertificate, now: datetime, error: AcmeError
         limited_until = max(limited_until, full_bucket) + FAILURE_REFILL_INTERVAL
     limited_until = max(limited_until, error.retry_after or EPOCH)
 
-    # A new order would have to wait for its DNS records again.
-    can_resume = isinstance(error, AcmeUnreachableError) and certificate.failures < MAX_ORDER_RESUMPTIONS
     delay = backoff_delay(certificate.failures, MIN_RETRY_DELAY, MAX_RETRY_DELAY)
     return replace(
         certificate,
-        order=certificate.order if can_resume else b"",
+        order=certificate.order if _can_resume_order(certificate, error) else b"",
         failures=certificate.failures + 1,
         error=error.message,
         failed_challenge=error.failed_challenge or certificate.failed_challenge,
@@ -241,6 +243,12 @@ def _schedule_retry(certificate: WebCertificate, now: datetime, error: AcmeError
         rate_limited_until=limited_until,
         is_requested=False,
     )
+
+
+def _can_resume_order(certificate: WebCertificate, error: AcmeError) -> bool:
+    if isinstance(error, AcmeUnreachableError):  # a new order would have to wait for its DNS records again
+        return certificate.failures < MAX_ORDER_RESUMPTIONS
+    return isinstance(error, AcmeProcessingError)
 
 
 def advance_retry(certificate: WebCertificate, now: datetime, *, was_fixed: bool) -> WebCertificate:
@@ -284,32 +292,6 @@ def end_order(certificate: WebCertificate, now: datetime) -> WebCertificate:
     """Return the certificate without a pending order, and with that order's DNS records due for removal."""
     records = [replace(record, remove_at=record.remove_at or now) for record in certificate.dns_records]
     return replace(certificate, order=b"", dns_records=records)
-
-
-def split_certificate(
-    certificate: WebCertificate, names: Collection[str], vault: Vault
-) -> tuple[WebCertificate, WebCertificate]:
-    """Return the certificate without `names`, and a new one for `names` with the same chain and key."""
-    kept = [name for name in certificate.spec.names if name not in names]
-    new = _new_certificate([name for name in certificate.spec.names if name in names])
-    key = certificate.sealed_key and vault.seal(new.id, vault.unseal(certificate.id, certificate.sealed_key))
-    remainder = replace(
-        certificate,
-        spec=WebCertificateSpec(name=kept[0], names=kept),
-        order=b"",
-        dns_records=[record for record in certificate.dns_records if record.hostname not in names],
-    )
-    split = replace(
-        certificate,
-        id=new.id,
-        version=new.version,
-        spec=new.spec,
-        sealed_key=key,
-        order=b"",
-        ordered_at=EPOCH,
-        dns_records=[record for record in certificate.dns_records if record.hostname in names],
-    )
-    return remainder, split
 
 
 def have_order_settings_changed(before: WebConfig, after: WebConfig) -> bool:

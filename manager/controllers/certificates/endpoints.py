@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Sequence
 from ipaddress import ip_network
 from typing import Any
@@ -16,18 +17,21 @@ from common.errors import InvalidArgument, NotFound
 from common.model import EPOCH, Cluster, WebCertificate, WebConfig
 from common.model.base import Spec
 from common.responses.web import WebSettingsJson
+from common.web.forwarded import parse_trusted_headers
 from common.web.service_routes import covers_hostname
 from manager.api.base import Endpoints
 from manager.api.web.traefik_setting import traefik_setting_updates
 from manager.api.web.web import PATH
 from manager.controllers.certificates.desired import apply_settings_change
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
+from manager.state.cluster_version import check_cluster_version
 from manager.state.vault import Vault
 from manager.state.web.web_certificates import get_web_config, names_in_use
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.health_port import check_health_port
 
 LABEL_FORMATS = ("", "traefik")
+_EMAIL_ADDRESS = re.compile(r"[^\s@<>:?]+@[^\s@<>:?.]+(\.[^\s@<>:?.]+)*")  # a private CA may accept ops@localhost
 
 
 class WebSettingsRequest(Spec, frozen=True, kw_only=True):
@@ -46,6 +50,7 @@ class WebSettingsRequest(Spec, frozen=True, kw_only=True):
     dns: str | None = None
     dns_settings: dict[str, str] | None = None
     trusted: list[str] | None = None
+    trusted_headers: list[str] | None = None
     proxy_protocol: bool | None = None
     health_port: int | None = None
     labels: str | None = None
@@ -68,6 +73,7 @@ class WebSettingsApi(Endpoints):
             "Binding": config.binding,
             "DNS": config.dns,
             "Trusted": config.trusted,
+            "TrustedHeaders": config.trusted_headers,
             "ProxyProtocol": config.proxy_protocol,
             "HealthPort": config.health_port,
             "Labels": "traefik" if config.traefik else "",
@@ -83,6 +89,8 @@ class WebSettingsApi(Endpoints):
             (cluster,) = view.all(Cluster)
             if body.health_port and body.health_port != cluster.web.health_port:
                 check_health_port(view, body.health_port)
+            if body.trusted_headers:  # older workers keep all forwarding headers of a trusted proxy anyway
+                check_cluster_version(view, "0.9.0", "Naming trusted headers", only_managers=True)
             cluster = replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault))
             retries = apply_settings_change(view, get_web_config(view), cluster.web)
             return [PutObject(cluster), *retries, *traefik_setting_updates(view, cluster)], None
@@ -111,6 +119,8 @@ def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault
         if (value := getattr(request, name)) is not None
     }
     binding, dns = fields.get("binding", config.binding), fields.get("dns", config.dns)
+    if request.email and request.email != config.email:  # a stored address may predate this check
+        _check_contact(request.email)
     if request.binding_key and not binding:
         raise InvalidArgument("an external account binding key requires its key ID: pass --eab-key-id")
     if request.dns_settings and not dns:
@@ -126,15 +136,29 @@ def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault
         fields["sealed_dns"] = (
             vault.seal(DNS_SETTINGS_SEAL_ID, msgspec.json.encode(request.dns_settings or {})) if dns else b""
         )
+    changed = _apply_proxy_settings(replace(config, **fields), request)
+    if (changed.directory_url, changed.binding) != (config.directory_url, config.binding):
+        changed = replace(changed, account="", sealed_account_key=b"", thumbprint="")
+    return changed
+
+
+def _apply_proxy_settings(config: WebConfig, request: WebSettingsRequest) -> WebConfig:
+    fields: dict[str, Any] = {}
+    if request.trusted_headers is not None:
+        fields["trusted_headers"] = parse_trusted_headers(request.trusted_headers)
     if request.health_port is not None:
         fields["health_port"] = request.health_port
         fields["opens_health_port"] = bool(request.health_port)
     if request.labels is not None:
         fields["traefik"] = request.labels == "traefik"
-    changed = replace(config, **fields)
-    if (changed.directory_url, changed.binding) != (config.directory_url, config.binding):
-        changed = replace(changed, account="", sealed_account_key=b"", thumbprint="")
-    return changed
+    return replace(config, **fields)
+
+
+def _check_contact(email: str) -> None:
+    if not all(_EMAIL_ADDRESS.fullmatch(address) for address in email.split(",")):
+        raise InvalidArgument(
+            f"invalid contact {email[:100]!r}: use an email address such as ops@example.com", field="Email"
+        )
 
 
 def _check_settings(request: WebSettingsRequest) -> None:

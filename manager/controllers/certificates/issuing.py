@@ -56,7 +56,8 @@ async def obtain_acme_certificate(store: Store, vault: Vault, certificate: WebCe
         account = _load_account(vault, get_web_config(store.view()))
 
     records = ChallengeRecords(store, vault, certificate.id)
-    await records.publish(certificate, acme_client.list_dns_challenges(account, order.text))
+    if not certificate.listing:  # the DNS provider does not have the customers' zones
+        await records.publish(certificate, acme_client.list_dns_challenges(account, order.text))
     await records.check_visibility()
 
     view = store.view()

@@ -51,16 +51,20 @@ class FailingHostnameProber(Controller):
         self._histories: dict[str, _ProbeHistory] = {}
 
     def start(self, view: StoreView) -> Iterable[str]:
-        return [certificate.id for certificate in view.all(WebCertificate) if certificate.error]
+        return [certificate.id for certificate in view.all(WebCertificate) if self._needs_probes(certificate)]
+
+    def _needs_probes(self, certificate: WebCertificate) -> bool:
+        return bool(certificate.error) and not certificate.listing
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        states = {isinstance(each, WebCertificate) and bool(each.error) for each in (change.before, change.after)}
+        versions = (change.before, change.after)
+        states = {isinstance(each, WebCertificate) and self._needs_probes(each) for each in versions}
         return (change.object.id,) if len(states) > 1 else ()
 
     async def sync(self, key: str) -> float | None:
         view = self._store.view()
         certificate = view.get(WebCertificate, key)
-        if certificate is None or not certificate.error:
+        if certificate is None or not self._needs_probes(certificate):
             self._histories.pop(key, None)
             return None
 
@@ -70,7 +74,7 @@ class FailingHostnameProber(Controller):
             return history.paused_until - now
 
         hostnames = [name for name in names_in_use(view, certificate) if not name.startswith("*.")]
-        outcomes = await asyncio.gather(*(self._probe(view, name) for name in hostnames))
+        outcomes = await asyncio.gather(*(self._probe_hostname(view, name) for name in hostnames))
         results = dict(zip(hostnames, outcomes, strict=True))
         reaching = [name for name in hostnames if results[name].reaches_cluster]
         silent = {(name, address) for name in hostnames for address in results[name].silent_addresses}
@@ -89,6 +93,9 @@ class FailingHostnameProber(Controller):
         history.results = {name: result.reaches_cluster for name, result in results.items()}
         history.silent_addresses |= silent
         return PROBE_INTERVAL
+
+    async def _probe_hostname(self, view: StoreView, name: str) -> HostnameReachability:
+        return await self._probe(view, name)
 
     async def _retry_early(self, id: str, *, was_fixed: bool) -> None:
         now = self._store.view().now

@@ -1,6 +1,6 @@
 """Tracks the active alerts incrementally, so that the work per change does not grow with the cluster.
 
-A subject is checked when it changes, and on every poll while it has findings. Each poll also checks a few others in turn, because
+A subject is checked when it changes, and on every poll while it has problems. Each poll also checks a few others in turn, because
 time or another object can cause a finding. Nodes report their own checks in their descriptions.
 """
 
@@ -12,13 +12,13 @@ from typing import Any
 
 from common.model import Alert, Node, Service, Task, VolumePlacement
 from manager.context import Context
-from manager.controllers.notifications.alert_rules import (
-    build_alerts,
-)
+from manager.controllers.notifications.alert_rules import alert_resolution_message, build_alerts
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.finder import Finder, Subject, create_finder, list_subjects
 from manager.findings.finding import Finding
+from manager.findings.load import load_notices
 from manager.findings.nodes import probe_findings
+from manager.findings.outdated_images import outdated_image_notices
 from manager.findings.verdict import public_hostnames
 from manager.state.services.health import HEALTHY
 from manager.state.web.dashboard_domain import list_dashboard_hostnames
@@ -36,8 +36,11 @@ class AlertTracker:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._dirty = dict.fromkeys(_list_subject_keys(context.store.view()))
+        self._unchecked = set(self._dirty)
         self._sweep: list[SubjectKey] = []  # the rest of the current round
-        self._findings: dict[SubjectKey, list[Finding]] = {}  # for subjects that need attention
+        self._findings: dict[SubjectKey, list[Finding]] = {}
+        # These are checked on every poll. Notices can last for months, so they do not count.
+        self._troubled: dict[SubjectKey, None] = {}
 
     def current_alerts(self) -> dict[str, Alert]:
         view = self._context.store.view()
@@ -45,6 +48,10 @@ class AlertTracker:
         self._advance_sweep(view)
         self._check_dirty_subjects(view, finder)
         return build_alerts(chain(finder.check_cluster(), *self._findings.values()))
+
+    def describe_resolution(self, alert: Alert) -> str:
+        """Return "" unless the alert has resolved. A new leader needs several polls to check all subjects of a large cluster."""
+        return "" if self._unchecked else alert_resolution_message(self._context.store.view(), alert)
 
     def _advance_sweep(self, view: StoreView) -> None:
         self._sweep = self._sweep or _list_subject_keys(view)
@@ -54,7 +61,9 @@ class AlertTracker:
     def _check_dirty_subjects(self, view: StoreView, finder: Finder) -> None:
         for key in [*islice(self._dirty, BATCH_SIZE)]:
             del self._dirty[key]
+            self._unchecked.discard(key)
             self._findings.pop(key, None)
+            self._troubled.pop(key, None)
             subject = view.get(*key)
             if subject is None:
                 continue
@@ -63,8 +72,11 @@ class AlertTracker:
                 findings += probe_findings(subject, subject.description.failed_checks)
             is_unsettled = isinstance(subject, Service) and finder.assess(subject).health.state != HEALTHY
             if findings or is_unsettled:
+                self._troubled[key] = None
+            findings += [*load_notices(view, subject), *outdated_image_notices(view, [subject])]
+            if findings:
                 self._findings[key] = findings
-        self._dirty |= dict.fromkeys(self._findings)
+        self._dirty |= self._troubled
 
     def observe(self, change: ObjectChange) -> None:
         self._dirty |= dict.fromkeys(_affected_subjects(self._context.store.view(), change))

@@ -59,7 +59,7 @@ def build_alerts(findings: Iterable[Finding]) -> dict[str, Alert]:
     """Return the alerts by key. If findings share a key, the most severe one is used."""
     alerts: dict[str, Alert] = {}
     for finding in order_findings(findings):
-        if finding.kind.value.category in (Category.FAULT, Category.PROBE):
+        if finding.kind.value.category in (Category.FAULT, Category.PROBE, Category.NOTICE):
             alert = _build_alert(finding)
             alerts.setdefault(alert.key, alert)
     return alerts

@@ -62,8 +62,6 @@ class DeployAnnouncer(Controller):
         if receiver is None or deploy is None:
             self._unrecorded.pop(key, None)
             self._attempts.pop(key, None)
-            if receiver and receiver.error and not pending_alerts(receiver):
-                await update_object(self._store, Receiver, key, clear_delivery_error, leading=True)
             return None
 
         if self._attempts[key] >= ATTEMPTS_BEFORE_SKIP and find_next_deploy(view, skip_deploy(view, receiver, deploy)):
@@ -86,7 +84,13 @@ class DeployAnnouncer(Controller):
             await self._send(receiver.spec.form, unseal_destination(self._context.vault, receiver), notification)
             self._unrecorded[key] = deploy
 
-        await self._update_receiver(key, partial(mark_deploy_delivered, deploy=self._unrecorded[key]))
+        await self._update_receiver(key, partial(_record_delivery, deploy=self._unrecorded[key]))
 
     async def _update_receiver(self, key: str, edit: Callable[[StoreView, Receiver], Receiver]) -> None:
         await update_object(self._store, Receiver, key, lambda each: edit(self._store.view(), each), leading=True)
+
+
+def _record_delivery(view: StoreView, receiver: Receiver, deploy: SuccessfulDeploy) -> Receiver:
+    """Record the announcement. While alerts are pending, the error may be theirs, so AlertNotifier clears it."""
+    delivered = mark_deploy_delivered(view, receiver, deploy)
+    return delivered if pending_alerts(delivered) else clear_delivery_error(delivered)

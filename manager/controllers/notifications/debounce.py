@@ -5,6 +5,7 @@ An alert resolves only after it has been inactive for the receiver's `after` del
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime, timedelta
 
@@ -13,7 +14,7 @@ from msgspec.structs import replace
 from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
 from common.model.receiver import HEARTBEAT
 from common.protocol.checkup import ERROR, LEVELS
-from manager.findings.finding import LOSSES, SERVICES
+from manager.findings.finding import IMAGES, LOSSES, NOTICE_TOPICS, SERVICES
 from manager.state.stack_policy import (
     PRODUCTION_POLICY,
     StackPolicy,
@@ -75,15 +76,25 @@ def debounce_alerts(
     for key in expired & stored.keys():
         if not stored[key].resolution and (text := resolution(stored[key])):
             stored[key] = replace(stored[key], resolution=text)
+            if stored[key].topic == IMAGES:  # only a list that grows is news
+                del stored[key]
+
+    counts = Counter(_find_quota(alert) for alert in stored.values())
     for key, alert in active.items():
         age = debouncer.age(key, now)
-        if (
-            age >= after
-            and _is_new_or_escalated(stored.get(key), alert)
-            and (key in stored or len(stored) < MAX_ALERTS_PER_RECEIVER)
-        ):
-            stored[key] = replace(alert, since=at - timedelta(seconds=age))
+        if age < after or not _is_new_or_escalated(stored.get(key), alert):
+            continue
+        if key not in stored:
+            if counts[_find_quota(alert)] >= MAX_ALERTS_PER_RECEIVER:
+                continue
+            counts[_find_quota(alert)] += 1
+        stored[key] = replace(alert, since=at - timedelta(seconds=age))
     return stored
+
+
+def _find_quota(alert: Alert) -> str:
+    """Each topic of notices is counted separately: they can last for months, and must not keep an outage from being sent."""
+    return alert.topic if alert.topic in NOTICE_TOPICS else ""
 
 
 def is_subscribed(spec: ReceiverSpec, alert: Alert, policy: StackPolicy) -> bool:

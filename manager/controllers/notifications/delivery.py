@@ -7,18 +7,21 @@ import smtplib
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 
 import aiohttp
 import msgspec
+import structlog
 from yarl import URL
 
 from common.aio.bounded_reads import read_first_bytes
-from common.errors import ShoalError, Unavailable
+from common.errors import RetryLater, ShoalError, Unavailable
 from common.masking import sanitize_line
 from common.model.receiver import HEARTBEAT
 from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.net.outbound import outbound_request
+from common.net.retry_after import parse_retry_after
 from manager.controllers.notifications.destination import DEFAULT_PORTS, MAIL, NotificationDestination, display_address
 from manager.controllers.notifications.formatting import Notification, build_email, build_webhook_request
 
@@ -26,7 +29,11 @@ SEND_TIMEOUT = 15.0  # seconds per HTTP request or SMTP command
 _MAX_RESPONSE_LENGTH = 200  # characters shown to the user
 _MAX_RESPONSE_BYTES = 16 << 10  # more than an echoed address, because a truncated secret would not be masked
 _SMTP_OK = 250
+_SMTP_LOGGED_IN = (235, 503)  # smtplib also accepts "already authenticated"
+_SMTP_PERMANENT_FAILURE = 500  # and above
 _UNKNOWN_CHECK = "OK (not found)"  # healthchecks.io sends this body with status 200
+
+log = structlog.get_logger()
 
 
 async def send_notification(format_name: str, target: NotificationDestination, message: Notification) -> str:
@@ -60,7 +67,8 @@ def _masking_errors(target: NotificationDestination) -> Iterator[None]:
             f"failed to send notification to {display_address(target)}: {_sanitize(target, reason)}"
         ) from None
     except ShoalError as error:
-        raise Unavailable(_sanitize(target, error.message, 2 * _MAX_RESPONSE_LENGTH)) from None
+        message = _sanitize(target, error.message, 2 * _MAX_RESPONSE_LENGTH)
+        raise (RetryLater(message, error.seconds) if isinstance(error, RetryLater) else Unavailable(message)) from None
 
 
 def _sanitize(target: NotificationDestination, text: str, max_length: int = _MAX_RESPONSE_LENGTH) -> str:
@@ -83,7 +91,8 @@ async def _send_http(target: NotificationDestination, url: URL, payload: bytes |
             body = "redirects are not followed: use the final URL"
         summary = f"{response.status} {response.reason or ''}: {body}".rstrip(": ")
     if response.status not in range(200, 300):
-        raise Unavailable(f"{display_address(target)} rejected the notification: {summary}")
+        seconds = parse_retry_after(response.headers.get("Retry-After", ""), datetime.now(UTC))
+        raise RetryLater(f"{display_address(target)} rejected the notification: {summary}", seconds)
     return summary
 
 
@@ -104,11 +113,42 @@ def _send_email(target: NotificationDestination, message: Notification) -> str:
                 raise Unavailable(
                     f"{display_address(target)} does not support STARTTLS: refusing to send the password unencrypted"
                 )
-            smtp.login(url.user, password)
+            _log_in(target, smtp, url.user, password)
         _check_smtp_reply(target, smtp.mail(target.sender))
-        for mailbox in target.to:
-            _check_smtp_reply(target, smtp.rcpt(mailbox))
-        return _check_smtp_reply(target, smtp.data(build_email(target, message)))
+        rejected = _add_recipients(target, smtp)
+        summary = _check_smtp_reply(target, smtp.data(build_email(target, message)))
+
+    if not rejected:
+        return summary
+    log.warning("the mail server rejected some recipients", server=display_address(target), recipients=rejected)
+    return f"rejected {', '.join(rejected)}, and accepted the others: {summary}"
+
+
+def _log_in(target: NotificationDestination, smtp: smtplib.SMTP, user: str, password: str) -> None:
+    reply: tuple[int, bytes | str]
+    credentials = f"\0{user}\0{password}"
+    try:
+        if credentials.isascii():
+            reply = smtp.login(user, password)
+        else:  # smtplib lacks the UTF-8 of RFC 4616
+            reply = smtp.docmd("AUTH", f"PLAIN {b64encode(credentials.encode()).decode()}")
+    except smtplib.SMTPAuthenticationError as error:
+        reply = error.smtp_code, error.smtp_error
+    if reply[0] not in _SMTP_LOGGED_IN:
+        raise Unavailable(f"{display_address(target)} rejected the user name or password: {_format_smtp_reply(*reply)}")
+
+
+def _add_recipients(target: NotificationDestination, smtp: smtplib.SMTP) -> list[str]:
+    """Return the addresses that the server rejects for good, which must not keep alerts from the others.
+
+    Raises Unavailable if it rejects all of them, or defers one, so that the delivery is retried.
+    """
+    replies = {mailbox: smtp.rcpt(mailbox) for mailbox in target.to}
+    rejected = [mailbox for mailbox, (code, _) in replies.items() if code >= _SMTP_PERMANENT_FAILURE]
+    for mailbox, reply in replies.items():
+        if mailbox not in rejected or len(rejected) == len(replies):
+            _check_smtp_reply(target, reply)
+    return rejected
 
 
 @contextmanager
@@ -130,8 +170,11 @@ def _smtp_session(url: URL) -> Iterator[smtplib.SMTP]:
 
 def _check_smtp_reply(target: NotificationDestination, reply: tuple[int, bytes]) -> str:
     """Format an SMTP reply. Raises Unavailable if it is a rejection."""
-    code, text = reply
-    summary = f"{code} {text.decode(errors='replace')}"
-    if code not in (_SMTP_OK, _SMTP_OK + 1):
+    summary = _format_smtp_reply(*reply)
+    if reply[0] not in (_SMTP_OK, _SMTP_OK + 1):
         raise Unavailable(f"{display_address(target)} rejected the email: {summary}")
     return summary
+
+
+def _format_smtp_reply(code: int, text: bytes | str) -> str:
+    return f"{code} {text if isinstance(text, str) else text.decode(errors='replace')}"

@@ -128,4 +128,5 @@ def _check_mail(target: NotificationDestination) -> None:
 
 
 def _is_discord(url: URL) -> bool:
-    return url.host in ("discord.com", "discordapp.com") and _DISCORD_WEBHOOK_PATH.fullmatch(url.path) is not None
+    is_discord_host = f".{url.host}".endswith((".discord.com", ".discordapp.com"))  # its test versions have subdomains
+    return is_discord_host and _DISCORD_WEBHOOK_PATH.fullmatch(url.path) is not None

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
 
 import msgspec
 from aiohttp import web
@@ -12,21 +14,25 @@ from msgspec.structs import replace
 from common.api import http
 from common.api.response_values import struct_json
 from common.compose.names import check_stack_name
-from common.errors import Conflict, InvalidArgument, errors_of_field
+from common.errors import Conflict, InvalidArgument, ShoalError, Unavailable, errors_of_field
 from common.ids import random_object_id
-from common.model import SECOND, Receiver, ReceiverSpec
+from common.model import SECOND, PreviewGroup, Receiver, ReceiverSpec, Service, Stack, StackVariables
 from common.model.base import Spec
 from common.model.receiver import DEPLOYED_TOPIC, HEARTBEAT
-from common.responses.notifications import AlertJson, ReceiverJson, ReceiverTestJson
+from common.responses.notifications import AlertJson, CreatedReceiverJson, ReceiverJson, ReceiverTestJson
+from common.text.suggest import did_you_mean
 from manager.api.base import Endpoints
 from manager.controllers.notifications.announcements import skip_past_deploys
+from manager.controllers.notifications.debounce import clear_delivery_error, mark_delivery_failed
 from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.destination import NotificationDestination, display_address, validate_destination
 from manager.controllers.notifications.formatting import build_test_notification
 from manager.controllers.notifications.notifier import notification_origin, unseal_destination
-from manager.findings.finding import TOPICS
+from manager.findings.finding import NOTICE_TOPICS, TOPICS
+from manager.state.cluster_version import check_cluster_version
 from manager.state.lookup import require_object
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.store.retry import update_object
 
 PATH = "/shoal/v1/cluster/receivers"
 MAX_RECEIVERS = 50
@@ -69,6 +75,7 @@ class AlertReceiversApi(Endpoints):
         )
 
     async def create(self, request: web.Request) -> web.Response:
+        """Add a receiver. A script may add it before its stacks, so an unknown one is an error only with `known-stacks`."""
         body = await http.read_json(request, CreateAlertReceiverRequest)
         target = NotificationDestination(address=body.address, password=body.password, sender=body.sender, to=body.to)
         with errors_of_field("Address"):
@@ -76,6 +83,10 @@ class AlertReceiversApi(Endpoints):
         spec = _validate_spec(
             ReceiverSpec(name=body.name, form=form, topics=body.topics, stacks=body.stacks, after=body.after)
         )
+        warnings = [*_describe_unknown_stacks(self._context.view, spec.stacks)]
+        if warnings and http.query_bool(request, "known-stacks"):
+            raise InvalidArgument(warnings[0], field="Stacks")
+
         id = random_object_id()
         sealed = self._context.vault.seal(id, msgspec.msgpack.encode(target))
         receiver = Receiver(id=id, spec=spec, server=display_address(target), sealed=sealed)
@@ -86,10 +97,13 @@ class AlertReceiversApi(Endpoints):
                 raise Conflict(text, ("receiver", spec.name), field="Name")
             if view.count(Receiver) >= MAX_RECEIVERS:
                 raise Conflict(f"the limit of {MAX_RECEIVERS} receivers has been reached: remove one first")
+            for topic in sorted({*spec.topics} & {*NOTICE_TOPICS}):
+                check_cluster_version(view, "0.9.0", f"the topic {topic}", only_managers=True)
             return [PutObject(skip_past_deploys(view, receiver))], None
 
         await self._context.transact(build)
-        return http.json_response({"ID": id}, 201)
+        created: CreatedReceiverJson = {"ID": id, "Warnings": warnings}
+        return http.json_response(created, 201)
 
     async def remove(self, request: web.Request) -> web.Response:
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
@@ -98,15 +112,38 @@ class AlertReceiversApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def send_test(self, request: web.Request) -> web.Response:
-        """Send a test notification from this manager."""
+        """Send a test notification from this manager, and record the result as the receiver's delivery status."""
         receiver = require_object(self._context.view, Receiver, request.match_info["name"])
         cluster, node, now = notification_origin(self._context)
         message = build_test_notification(receiver.spec.name, cluster, node, now)
-        response = await send_notification(
-            receiver.spec.form, unseal_destination(self._context.vault, receiver), message
-        )
+        destination = unseal_destination(self._context.vault, receiver)
+        try:
+            response = await send_notification(receiver.spec.form, destination, message)
+        except Unavailable as error:
+            await self._record_test(receiver, partial(mark_delivery_failed, error=error.message, at=now))
+            raise
+
+        await self._record_test(receiver, lambda current: replace(clear_delivery_error(current), last_success_at=now))
         result: ReceiverTestJson = {"Node": node, "Answer": response}
         return http.json_response(result)
+
+    async def _record_test(self, receiver: Receiver, record: Callable[[Receiver], Receiver]) -> None:
+        with suppress(ShoalError):  # a test also works without a quorum
+            await update_object(self._context.store, Receiver, receiver.id, record)
+
+
+def _describe_unknown_stacks(view: StoreView, names: Sequence[str]) -> Iterator[str]:
+    if not names:
+        return
+    owners: tuple[Stack | StackVariables | PreviewGroup, ...] = (
+        *view.all(Stack),
+        *view.all(StackVariables),
+        *view.all(PreviewGroup),
+    )
+    known = {*view.sizes(Service, "stack"), *(owner.spec.name for owner in owners)}
+    for name in names:
+        if name not in known:
+            yield f"the cluster has no stack or preview group {name}{did_you_mean(name, known)}"
 
 
 def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:

@@ -18,9 +18,10 @@ from msgspec.structs import replace
 from common.errors import ShoalError
 from common.model import SECOND, Alert, Cluster, Node, Receiver, Task
 from common.model.duty import Duty
+from common.text_masking import TextMasker
+from manager.api.access.private_values import PrivateValues
 from manager.context import Context
 from manager.controllers.notifications.active_alerts import AlertTracker
-from manager.controllers.notifications.alert_rules import alert_resolution_message
 from manager.controllers.notifications.announcements import find_next_deploy
 from manager.controllers.notifications.debounce import (
     AlertDebouncer,
@@ -33,6 +34,8 @@ from manager.controllers.notifications.destination import NotificationDestinatio
 from manager.controllers.notifications.formatting import Notification, build_notification
 from manager.controllers.runner import Controller
 from manager.findings.finder import SUBJECT_CLASSES
+from manager.findings.finding import NOTICE_TOPICS
+from manager.state.cluster_version import do_managers_run_release
 from manager.state.lookup import node_name
 from manager.state.stack_policy import (
     stack_policy,
@@ -91,9 +94,9 @@ class AlertRecorder(Controller):
             debouncer = self._debouncers.setdefault(receiver.id, AlertDebouncer())
             stored = debounce_alerts(
                 receiver,
-                alerts,
+                _omit_unsupported_alerts(view, receiver, alerts),
                 debouncer,
-                lambda alert: alert_resolution_message(view, alert),
+                tracker.describe_resolution,
                 view.now,
                 now,
                 lambda stack: stack_policy(view, stack),
@@ -101,6 +104,13 @@ class AlertRecorder(Controller):
             if stored != receiver.alerts:
                 with suppress(ShoalError):  # retried on the next poll
                     await self._store.commit([PutObject(replace(receiver, alerts=stored))], leading=True)
+
+
+def _omit_unsupported_alerts(view: StoreView, receiver: Receiver, alerts: Mapping[str, Alert]) -> Mapping[str, Alert]:
+    """Omit the new alerts of notices while a manager of 0.8.0 could become the leader, because it would report them as resolved."""
+    if do_managers_run_release(view, "0.9.0"):
+        return alerts
+    return {key: alert for key, alert in alerts.items() if alert.topic not in NOTICE_TOPICS or key in receiver.alerts}
 
 
 class AlertNotifier(Controller):
@@ -113,6 +123,7 @@ class AlertNotifier(Controller):
         self._context = context
         self._store = context.store
         self._send = send
+        self._values = PrivateValues(context.store, context.vault)
         self._next_send_time: dict[str, float] = {}  # the receiver's `after` delay separates notifications
         # Alerts that were sent but not yet recorded in the store, so that a failed commit does not resend them.
         self._unrecorded: dict[str, Mapping[str, Alert]] = {}
@@ -129,7 +140,8 @@ class AlertNotifier(Controller):
         if key not in self._unrecorded:
             if (remaining := self._next_send_time.get(key, 0.0) - clock()) > 0:
                 return remaining
-            notification = build_notification(key, alerts, *notification_origin(self._context))
+            masked = await self._mask_stored_values(alerts)
+            notification = build_notification(key, masked, *notification_origin(self._context))
             await self._send(receiver.spec.form, unseal_destination(self._context.vault, receiver), notification)
             self._unrecorded[key], self._next_send_time[key] = alerts, clock() + receiver.spec.after / SECOND
 
@@ -142,6 +154,18 @@ class AlertNotifier(Controller):
         await update_object(self._store, Receiver, key, record, leading=True)
         del self._unrecorded[key]
         return 0.0  # further alerts may have become pending
+
+    async def _mask_stored_values(self, alerts: Mapping[str, Alert]) -> Mapping[str, Alert]:
+        """An error can quote a setting, such as a command that does not exist. Its container's output is already omitted."""
+        stacks = {alert.stack for alert in alerts.values() if alert.stack}
+        values = await self._values.read(stacks) if stacks else {}
+        maskers = {stack: TextMasker(own.stored, own.names) for stack, own in values.items() if stack in stacks}
+
+        masked = {**alerts}
+        for key, alert in alerts.items():
+            if alert.stack in maskers:
+                masked[key] = replace(alert, text=maskers[alert.stack].mask(alert.text))
+        return masked
 
     async def record_failure(self, key: str, message: str) -> None:
         record = partial(mark_delivery_failed, error=message, at=self._store.view().now)

@@ -67,8 +67,9 @@ class RegistryCredentialsApi(Endpoints):
         return http.json_response([_credentials_json(account) for account in accounts])
 
     async def create(self, request: web.Request) -> web.Response:
-        """Store credentials, replacing any existing ones for the same registry."""
+        """Store credentials. They replace any existing ones for the same registry, unless the request has `create`."""
         body = await http.read_json(request, RegistryLoginRequest)
+        is_creation = http.query_bool(request, "create")
         spec, environment = _spec_from_request(body), _parse_env(body.env)
         with errors_of_field("Helper" if body.helper else ""):
             login = await self._verify_login(body, spec.name, environment)
@@ -76,6 +77,8 @@ class RegistryCredentialsApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], str]:
             existing = find_registry_credentials(view, spec.name)
+            if existing and is_creation:
+                raise Conflict(f"the cluster already has credentials for {spec.name}: replace those", field="Registry")
             if existing is None and view.count(ClusterCredentials) >= MAX_REGISTRIES:
                 raise Conflict(
                     f"the limit of {MAX_REGISTRIES} registries with stored credentials has been reached: remove one first"
@@ -114,8 +117,9 @@ class RegistryCredentialsApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def get_auth_headers(self, _: web.Request) -> web.Response:
-        """Return the auth headers available to the caller's services. The local daemon uses them to resolve image digests."""
-        confined = caller.current_caller().role == DEPLOY
+        """Return the auth headers available to the caller's services. The daemon uses them for digests, and for commits' base images."""
+        identity = caller.current_caller()
+        confined = identity.role == DEPLOY and not identity.is_repository
         allowed = [a for a in self._context.store.view().all(ClusterCredentials) if a.spec.shared or not confined]
         return http.json_response(auth_headers_by_registry(self._context.vault.unseal, allowed))
 

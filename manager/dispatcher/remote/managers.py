@@ -61,7 +61,7 @@ class UsageRequest(msgspec.Struct, frozen=True):
 
     since: int
     step: int
-    services: frozenset[str] | None  # service IDs or routes
+    services: frozenset[str] | None  # service IDs, routes or node IDs
 
 
 class RemoteManagers(Protocol):

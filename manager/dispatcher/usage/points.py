@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from common.protocol.wire import USAGE_INTERVAL, RouteSample, UsageSample
+from common.protocol.wire import USAGE_INTERVAL, NodeLoad, RouteSample, UsageSample
 from common.web.request_history import add_route_samples
 
 SAMPLE_INTERVAL = USAGE_INTERVAL
@@ -15,13 +15,17 @@ RETENTION_DAYS = 7
 
 
 class UsagePoint(msgspec.Struct, array_like=True):
-    """Holds the average usage over `seconds` starting at `at`, by service ID and node ID, and the total requests by route."""
+    """Holds the average usage over `seconds` starting at `at`, by service ID and node ID, and the total requests by route.
+
+    `loads` is by node ID, and is dropped when points are aggregated into longer steps.
+    """
 
     at: int
     seconds: int = SAMPLE_INTERVAL
     services: dict[str, UsageSample] = {}
     nodes: dict[str, UsageSample] = {}
     routes: dict[str, RouteSample] = {}
+    loads: dict[str, NodeLoad] = {}
 
 
 def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]:
@@ -35,6 +39,8 @@ def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]
 
 def accumulate_usage_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) -> None:
     add_route_samples(into.routes, point.routes)
+    if into.seconds == SAMPLE_INTERVAL:
+        into.loads.update(point.loads)
     for sums, samples in ((into.services, point.services), (into.nodes, point.nodes)):
         if not sums and share == 1.0:  # fast path, since there can be a thousand services
             sums.update(samples)
@@ -45,12 +51,13 @@ def accumulate_usage_point(into: UsagePoint, point: UsagePoint, share: float = 1
 
 
 def filter_usage_point(point: UsagePoint, keys: frozenset[str] | None) -> UsagePoint:
-    """Restrict the point to the service IDs and routes in `keys`. None selects all services and nodes."""
+    """Restrict the point to the services, routes and node loads in `keys`. None selects the usage of all services and nodes."""
     if keys is None:
         return UsagePoint(point.at, point.seconds, point.services, point.nodes)
     services = {id: point.services[id] for id in point.services.keys() & keys}
     routes = {route: point.routes[route] for route in point.routes.keys() & keys}
-    return UsagePoint(point.at, point.seconds, services, routes=routes)
+    loads = {id: point.loads[id] for id in point.loads.keys() & keys}
+    return UsagePoint(point.at, point.seconds, services, routes=routes, loads=loads)
 
 
 def rescale_last_usage_point(points: list[UsagePoint], now: float) -> list[UsagePoint]:

@@ -47,9 +47,10 @@ class UsageRecorder:
         if node_id in reporters or abs(self._clock() - report.at) > DAY:
             return
         reporters.add(node_id)
+        loads = {node_id: report.load} if report.load else {}
         accumulate_usage_point(
             self._unwritten.setdefault(report.at, UsagePoint(report.at)),
-            UsagePoint(report.at, SAMPLE_INTERVAL, report.services, {node_id: report.node}),
+            UsagePoint(report.at, SAMPLE_INTERVAL, report.services, {node_id: report.node}, loads=loads),
         )
         for at, samples in report.history.items():
             if abs(self._clock() - at) <= DAY:
@@ -89,7 +90,8 @@ class UsageRecorder:
     def _take_unwritten(self, until: int) -> list[UsagePoint]:
         """Pop the points that start before `until`. Reporters are kept longer: a reconnecting node resends an hour of reports."""
         points = [self._unwritten.pop(at) for at in sorted(self._unwritten) if at < until]
-        self._reporters = {at: nodes for at, nodes in self._reporters.items() if at > self._clock() - DAY}
+        cutoff = self._clock() - DAY
+        self._reporters = {at: nodes for at, nodes in self._reporters.items() if at > cutoff}
         return points
 
     def _write(self, points: Iterable[UsagePoint]) -> None:

@@ -20,6 +20,7 @@ from manager.state.tasks.slots import (
     remove_task,
     service_mode_name,
     should_task_run,
+    slot_order,
     stable_spec_version,
     task_lifecycle_changed,
 )
@@ -72,7 +73,7 @@ class GlobalServiceLoop(TaskCreatingLoop):
             yield from self._reconcile_slot(view, service, node_id, slots.get(f"{service.id}.{node_id}", []))
 
     def _reconcile_node(self, view: StoreView, service: Service, node_id: str) -> Iterator[Change]:
-        tasks = sorted(view.find(Task, "slot", f"{service.id}.{node_id}"), key=lambda task: task.created_at)
+        tasks = sorted(view.find(Task, "slot", f"{service.id}.{node_id}"), key=slot_order)
         yield from self._reconcile_slot(view, service, node_id, tasks)
 
     def _reconcile_slot(self, view: StoreView, service: Service, node_id: str, tasks: list[Task]) -> Iterator[Change]:

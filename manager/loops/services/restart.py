@@ -72,6 +72,7 @@ from manager.state.tasks.slots import (
     restarts_within_window,
     should_task_run,
     shut_down_task,
+    slot_order,
     task_lifecycle_changed,
 )
 from manager.state.tasks.specs import is_replaced_version, task_spec
@@ -136,7 +137,7 @@ class TaskRestartLoop(TaskCreatingLoop):
         return [change for slot in slots for change in self._reconcile_slot(view, slot, planner)]
 
     def _reconcile_slot(self, view: StoreView, slot: str, planner: DrainImagePlanner) -> Iterator[Change | Requeue]:
-        tasks = sorted(view.find(Task, "slot", slot), key=lambda task: task.created_at)
+        tasks = sorted(view.find(Task, "slot", slot), key=slot_order)
         service = view.get(Service, tasks[0].service_id) if tasks else None
         if service is None or service.pending_delete:
             return
@@ -156,14 +157,25 @@ class TaskRestartLoop(TaskCreatingLoop):
         if draining := _find_draining_task(view, service, to_replace, tasks):
             to_replace.remove(draining)
             yield from self._keep_serving(view, service, draining, needs_successor=not alive and not to_replace)
-        yield from (
-            shut_down_task(_keep_hold(view, service, task), _replacement_reason(view, task)) for task in to_replace
-        )
-        if to_replace and not alive and not draining and not _has_successor_completed(service, tasks, to_replace[-1]):
-            yield from self._refill_slot(view, service, to_replace[-1])
+        yield from self._end_tasks(view, service, tasks, to_replace, is_slot_occupied=bool(alive or draining))
         # Only the oldest live task can start: a prepared replacement waits for the task that it replaces.
         if alive and not to_replace and is_task_start_held(alive[0]):
             yield from self._release_held_task(view, service, tasks, alive[0])
+
+    def _end_tasks(
+        self, view: StoreView, service: Service, tasks: list[Task], evicted: list[Task], *, is_slot_occupied: bool
+    ) -> Iterator[Change]:
+        """Shut down the evicted tasks, and refill the slot if that leaves it vacant."""
+        if not evicted:
+            return
+
+        ending = [_keep_hold(view, service, task) for task in evicted]
+        is_vacated = not is_slot_occupied and not _has_successor_completed(service, tasks, evicted[-1])
+        if is_vacated:
+            ending[-1] = _order_last_if_final(service, tasks, ending[-1])
+        yield from (shut_down_task(task, _replacement_reason(view, task)) for task in ending)
+        if is_vacated:
+            yield from self._refill_slot(view, service, evicted[-1])
 
     def _reconcile_successor(
         self, view: StoreView, service: Service, tasks: list[Task], original: Task, evicted: list[Task]
@@ -307,6 +319,14 @@ def _keep_hold(view: StoreView, service: Service, task: Task) -> Task:
     if not is_stopped_by_user(task) or task.spec_version == service.spec_version:
         return task
     return task if is_replaced_version(service, task.spec_version.index) else with_renewed_hold(view, service, task)
+
+
+def _order_last_if_final(service: Service, slot_tasks: list[Task], task: Task) -> Task:
+    """Place a task that has ended for good after the later tasks that it outlasted. Otherwise their failure would refill the slot."""
+    newest = slot_tasks[-1]
+    if newest.id == task.id or not is_slot_finished(service, [task]):
+        return task
+    return replace(task, ordered_after=newest.created_at)
 
 
 def _has_user_stopped_service(view: StoreView, service: Service, task: Task) -> bool:

@@ -22,6 +22,7 @@ from manager.state.tasks.slots import (
     is_task_stopped,
     remove_task,
     should_task_run,
+    slot_order,
     task_lifecycle_changed,
 )
 from manager.state.tasks.specs import prune_past_task_templates, task_spec
@@ -111,7 +112,7 @@ def _reap_slots(view: StoreView, tasks: Iterable[Task]) -> Iterator[Change]:
 
 
 def _reap_slot(view: StoreView, slot: str) -> Iterator[Change]:
-    tasks = sorted(view.find(Task, "slot", slot), key=lambda task: task.created_at)
+    tasks = sorted(view.find(Task, "slot", slot), key=slot_order)
     if not tasks:
         return
     if view.get(Service, tasks[0].service_id) is None:

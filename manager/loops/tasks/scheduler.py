@@ -205,10 +205,16 @@ def _schedule_group(
         elif _is_error_fresh(view, task, chooser.rejection_reason):
             requeue = True
         elif task.status.err != chooser.rejection_reason:
-            status = replace(_without_report_wait(task.status), timestamp=view.now, err=chooser.rejection_reason)
-            yield replace(task, status=status.with_reason(_classify_rejection(view, task, locality, affinity)))
+            reason = _classify_rejection(view, task, locality, affinity)
+            yield _record_rejection(view, task, chooser.rejection_reason, reason)
     if requeue:
         yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
+
+
+def _record_rejection(view: StoreView, task: Task, error: str, reason: Reason) -> Task:
+    status = replace(_without_report_wait(task.status), timestamp=view.now, err=error)
+    rejected_at = task.rejected_at if task.status.reason == reason else view.now
+    return replace(task, status=status.with_reason(reason), rejected_at=rejected_at)
 
 
 def _record_report_wait(view: StoreView, tasks: Iterable[Task], message: str) -> Iterator[Task]:
@@ -298,7 +304,7 @@ def _assign_task(view: StoreView, task: Task, spec: TaskSpec, load: NodeLoad) ->
         task.status, timestamp=view.now, state=TaskState.ASSIGNED, message=message, err="", recorded_reason=None
     )
     generic = claim_generic_resources(load, spec)
-    return replace(task, node_id=load.node.id, status=status, assigned_generic_resources=generic)
+    return replace(task, node_id=load.node.id, status=status, assigned_generic_resources=generic, rejected_at=None)
 
 
 def _node_changed(change: ObjectChange) -> bool:

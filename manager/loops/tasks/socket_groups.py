@@ -77,4 +77,4 @@ def _is_free_to_move(view: StoreView, service: Service, task: Task) -> bool:
     template = service.spec.task_template
     if not task.status.stateless or pinned_volume_names(view, service, task, template):
         return False
-    return find_task_affinity(view, service, task.slot, template).is_socket_group_node
+    return find_task_affinity(view, service, task.slot, template).is_watched_node

@@ -11,8 +11,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_interface
 
-from common.model import Service, Task, TaskState
+from common.model import Node, Service, Task, TaskState
 from manager.loops.tasks.restart_backoff import is_task_start_held
+from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, holds_resources, port_keys, task_reservation
 from manager.state.tasks.slots import is_on_lost_node, should_task_run
 from manager.state.tasks.specs import host_mode_ports, is_version_outdated, task_spec, task_template_at_version
@@ -36,6 +37,25 @@ def can_prepare_replacement(view: StoreView, service: Service, task: Task) -> bo
     # Two services that exchange their ports would wait for each other.
     neighbors = _outgoing_neighbors(view, task) if ports else ()
     return not any(ports.intersection(port_keys(other.endpoint_ports)) for other in neighbors)
+
+
+def must_free_disk_first(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether `task` fills the disk that its replacement needs. Its node deletes its files once it has stopped."""
+    node = view.get(Node, task.node_id)
+    if node is None or not (node.description.disk_full and node.description.disk_pressure):
+        return False
+    consumer = node.description.largest_disk_consumer
+    if consumer is None or consumer.task_id != task.id:
+        return False
+
+    if not task.slot or task.status.has_writable_mount:
+        return True  # a global task or its data keeps the replacement on this node
+    usable = (
+        other for other in view.all(Node) if other.status.state == "ready" and other.spec.availability == "active"
+    )
+    usable = (other for other in usable if not other.description.disk_full)
+    spec = service.spec.task_template
+    return not any(node_satisfies_placement(other, spec) for other in usable)
 
 
 def is_address_held_by_predecessor(view: StoreView, task: Task, addresses: Iterable[str]) -> bool:

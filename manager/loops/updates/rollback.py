@@ -9,13 +9,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.auth import caller
-from common.auth.caller import DAEMON, Caller
+from common.auth.caller import Caller
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.compose.sidecars import list_group_owner_names
 from common.errors import Conflict, InvalidArgument, ShoalError
-from common.model import EPOCH, Service, ServiceSpec, Stack, Task, UpdateStatus, User
-from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
+from common.model import EPOCH, Service, ServiceSpec, Stack, Task, UpdateStatus
+from common.model.stack import DEPLOYING, FAILED, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images, project_volume_mounts
 from manager.loops.updates.sidecar_rollback import (
     list_old_and_new_members,
@@ -24,7 +24,7 @@ from manager.loops.updates.sidecar_rollback import (
     without_claims_of,
 )
 from manager.scheduling.nested_volumes import has_started_with_volume, with_nested_volumes
-from manager.state.grants import create_deploy_caller
+from manager.state.grants import create_author_caller
 from manager.state.overlay_view import UncommittedChangesView
 from manager.state.progress_lookup import find_service_stack, is_marked_stable, progress_in_revision
 from manager.state.services.job_releases import list_services_with_same_image, was_replaced_by_last_deploy
@@ -410,7 +410,11 @@ class _RollbackPlanner:
             cause = self._job_causes.get(each.service_id)
             if restored and cause and self._leaves_version(restored, each.spec_version):
                 progress[key] = replace(each, state=ROLLED_BACK, error=cause)
-            elif restored and each.state in (DEPLOYING, STABLE) and self._leaves_version(restored, each.spec_version):
+            elif (
+                restored
+                and each.state in (DEPLOYING, STABLE, FAILED)
+                and self._leaves_version(restored, each.spec_version)
+            ):
                 progress[key] = with_rollback(restored, each)
             elif restored and each.state == ROLLED_BACK and self._undoes_rollback_of(restored, each.spec_version):
                 progress[key] = replace(each, state=DEPLOYING, error="", failed_task="")
@@ -442,12 +446,7 @@ def _was_updated_by_last_deploy(stack: Stack, service: Service) -> bool:
 
 
 def _update_author(view: StoreView, service: Service) -> Caller:
-    """Return the identity that made the last update. The user counts as a member of this stack even if since removed."""
-    if not service.updated_by:
-        return DAEMON
-    stacks = {stack for user in view.find(User, "name", service.updated_by) for stack in user.spec.stacks}
-    stacks.add(service.spec.labels.get(STACK_LABEL, ""))
-    return create_deploy_caller(view, service.updated_by, sorted(stacks))
+    return create_author_caller(view, service.updated_by, service.spec.labels.get(STACK_LABEL, ""))
 
 
 def _find_restored_images(

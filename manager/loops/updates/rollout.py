@@ -94,6 +94,11 @@ class SlotUpdateProgress(msgspec.Struct, frozen=True):
         return max((*self.failures, *self.retried), key=lambda task: task.created_at, default=None)
 
     @property
+    def awaits_disk_space(self) -> bool:
+        """Whether the last replacement could not be prepared, because the old task's files fill the disk."""
+        return self.last_exit is not None and self.last_exit.status.reason == Reason.PREDECESSOR_FILLS_DISK
+
+    @property
     def failure_count(self) -> int:
         """The number of consecutive failures of new tasks."""
         return self.failures[-1].consecutive_restarts + 1 if self.failures else 0
@@ -372,7 +377,8 @@ class Rollout:
             return None
         if new[-1].status.reason == Reason.NODES_CUT_OFF:
             return None  # the manager's own outage says nothing about the new version
-        return max(new[-1].created_at, self._last_stopped_at) if self._last_stopped_at else None
+        rejected_at = new[-1].rejected_at or new[-1].created_at  # a wait before that, as for a volume, does not count
+        return max(rejected_at, self._last_stopped_at) if self._last_stopped_at else None
 
     def _was_evicted(self, task: Task, recent: list[Task]) -> bool:
         """Return whether a canary task was replaced before it exited (as after node loss), so its version is not to blame."""

@@ -4,6 +4,7 @@ Progress is derived from the tasks and `Service.update_status`, so a new leader 
 previous spec that uses the rollback configuration.
 
 A working task is never stopped before its replacement is prepared (manager/loops/updates/handover.py) or, with start-first, serving.
+The exception is a task whose files leave no space to prepare the replacement.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from common.text.update_failure import format_update_failure
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.loops.tasks.restart_backoff import delay_before_restart
 from manager.loops.updates.canary import advance_canary
-from manager.loops.updates.handover import can_prepare_replacement
+from manager.loops.updates.handover import can_prepare_replacement, must_free_disk_first
 from manager.loops.updates.ordered import replaceable_slots, task_became_healthy
 from manager.loops.updates.response_gate import check_responses
 from manager.loops.updates.rollback import KeepValues, UpdateFailure, roll_back_service
@@ -148,6 +149,7 @@ class RollingUpdateLoop(TaskCreatingLoop):
         else:
             idle = [slot for slot in ready if not slot.is_assigned]
             others = [slot for slot in ready if slot.is_assigned]
+        others = sorted(others, key=lambda slot: not must_free_disk_first(view, service, slot.serving_task))
         serving = replaceable_slots(view, service, others)
         for slot in (*idle, *serving[: max(free, 0)])[:MAX_TASKS_PER_RECONCILE]:
             yield from self._replace_slot(view, service, slot)
@@ -164,7 +166,9 @@ class RollingUpdateLoop(TaskCreatingLoop):
         serving = slot.serving_task
         is_kept_by_drain = serving.image_wait is not None
         may_overlap = slot.failure_count < MAX_OVERLAP_ATTEMPTS or is_kept_by_drain
-        start_first = may_overlap and starts_replacement_first(
+        may_overlap = may_overlap and not slot.awaits_disk_space
+        may_start_first = may_overlap and not must_free_disk_first(view, service, serving)
+        start_first = may_start_first and starts_replacement_first(
             view, service, serving, rollback=is_rolling_back(service)
         )
         if start_first:

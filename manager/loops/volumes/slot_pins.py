@@ -84,8 +84,8 @@ class SlotPinLoop:
         if kind == "unlabeled":
             return [*_restore_label(view, subject)]
         if kind == "node":
-            readers = [pin for pin in view.find(SlotPin, "node", subject) if pin.read_only_paths]
-            return [Requeue(f"slot:{pin.service_id}.{pin.slot}", view.now) for pin in readers]
+            pins = [pin for pin in view.find(SlotPin, "node", subject) if pin.read_only_paths or pin.possible_holders]
+            return [Requeue(f"slot:{pin.service_id}.{pin.slot}", view.now) for pin in pins]
 
         service_id, _, slot = subject.partition(".")
         service = find_volume_heir(view, service_id)

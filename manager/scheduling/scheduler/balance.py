@@ -223,9 +223,9 @@ def _plan_service_moves(
 
 
 def is_task_pinned(view: StoreView, service: Service, task: Task) -> bool:
-    """Return whether the task has data that its spec does not show, or belongs to a socket group."""
+    """Return whether the task has data that its spec does not show, or belongs on a node that a tool observes."""
     affinity = find_node_affinity(view, service, task.slot, service.spec.task_template)
-    return affinity.required is not None or affinity.is_socket_group_node
+    return affinity.required is not None or affinity.is_watched_node
 
 
 def _is_movable(service: Service, task: Task) -> bool:

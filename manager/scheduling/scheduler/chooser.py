@@ -101,7 +101,7 @@ class NodeChooser:
 
     def _find_node_for_group(self, task: Task) -> NodeLoad | None:
         members = self._affinity.members
-        if not members or self._affinity.is_socket_group_node:
+        if not members or self._affinity.is_watched_node:
             return None
 
         def fits_group(load: NodeLoad) -> bool:
@@ -156,7 +156,7 @@ class NodeChooser:
 
     def _find_preferred_node(self) -> NodeLoad | None:
         ids = self._affinity.preferred
-        if not self._affinity.is_socket_group_node:
+        if not self._affinity.is_watched_node:
             ids -= self._faulty_nodes
         for tier in self._tiers:
             preferred = [load for load in tier.loads if load.node.id in ids]

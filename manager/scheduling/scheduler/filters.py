@@ -257,7 +257,7 @@ def placement_filters(spec: TaskSpec) -> Iterator[NodeFilter]:
         yield ConstraintFilter(placement.constraints)
     if placement.platforms:
         yield PlatformFilter(placement.platforms)
-    if placement.pinned:
+    if placement.pinned and not placement.pinned.optional:
         yield PinnedNodeFilter(placement.pinned)
     if requests := device_requests(spec):
         yield DeviceFilter(requests)

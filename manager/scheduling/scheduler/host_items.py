@@ -5,7 +5,7 @@ Every node reports the state of all services' items (worker/agent/volumes/host_p
 1. A slot keeps the read-only paths that it had on its last node (manager/scheduling/scheduler/read_only_paths.py).
 2. Any other item is required if an eligible node has it. A writable path counts only if it has content.
 3. The items of a hard-linked group apply to all of its members, because the first task that starts decides for the others.
-4. Items are considered in order of importance. One is dropped if no node has it together with the earlier ones.
+4. Items are considered in order of importance, and empty paths last. One is dropped if no node has it together with the earlier ones.
 5. A node that has not reported an item is not excluded. It ranks below the nodes that have the item, and above those that lack it.
    The scheduler waits up to REPORT_TIMEOUT for the report.
 6. The node on which the slot has already started without a read-only path is not excluded either.
@@ -232,13 +232,15 @@ def count_missing_items(node: Node, items: Iterable[HostItem]) -> int:
 
 def select_required_states(items: Iterable[HostItem], nodes: Sequence[Node]) -> dict[HostItem, str]:
     """Apply rules 2 and 4. At least one of the nodes has everything in the result."""
-    states = {}
-    for item in sorted(items):
-        for state in _useful_states(item):
-            if holders := [node for node in nodes if _has_item(node, item, state)]:
-                states[item] = state
-                nodes = holders
-                break
+    ordered = sorted(items)
+    needs = [(item, PATH_NON_EMPTY) for item in ordered]
+    needs += [(item, PATH_EMPTY) for item in ordered if item.kind is ItemKind.READ_ONLY_PATH]
+
+    states: dict[HostItem, str] = {}
+    for item, state in needs:
+        if item not in states and (holders := [node for node in nodes if _has_item(node, item, state)]):
+            states[item] = state
+            nodes = holders
     return states
 
 
@@ -255,10 +257,6 @@ def _will_report(node: Node, item: HostItem) -> bool:
     if item.key in description.host_paths:
         return False
     return description.unchecked_host_paths is not None and item.key not in description.unchecked_host_paths
-
-
-def _useful_states(item: HostItem) -> tuple[str, ...]:
-    return (PATH_NON_EMPTY, PATH_EMPTY) if item.kind is ItemKind.READ_ONLY_PATH else (PATH_NON_EMPTY,)
 
 
 def _has_item(node: Node, item: HostItem, state: str) -> bool:

@@ -11,7 +11,7 @@ from manager.scheduling.scheduler.host_items import (
     select_required_states,
 )
 from manager.scheduling.scheduler.pins import NodeAffinity
-from manager.state.volumes.colocation import SERVICE_LINKS, Link, find_group
+from manager.state.volumes.colocation import SERVICE_LINKS, ColocationGroup, Link, find_group
 from manager.state.volumes.slot_pins import find_node_with_anonymous_volumes, is_pinnable
 from manager.store.base import StoreView
 
@@ -26,11 +26,15 @@ def with_host_items(
 
     if requirement := find_item_requirement(view, service, slot, template):
         affinity = affinity._replace(items=requirement, report_wait=_describe_report_wait(view, service, requirement))
-        if not affinity.is_socket_group_node and _should_leave_last_node(view, requirement):
+        if not affinity.is_watched_node and _should_leave_last_node(view, requirement):
             affinity = affinity._replace(preferred=frozenset())
-    if len(affinity.preferred) > 1:
-        affinity = _prefer_items_of_neighbors(view, service, affinity)
-    return affinity
+    if len(affinity.preferred) == 1:
+        return affinity
+
+    group = find_group(view, service, [*SERVICE_LINKS, Link.LOOPBACK, Link.SOCKET, Link.MONITOR])
+    if affinity.preferred:
+        affinity = _prefer_items_of_neighbors(view, group, affinity)
+    return _prefer_project_node(view, group, affinity)
 
 
 def _describe_report_wait(view: StoreView, service: Service, requirement: ItemRequirement) -> str:
@@ -51,9 +55,8 @@ def _should_leave_last_node(view: StoreView, requirement: ItemRequirement) -> bo
     return node is not None and requirement.is_known_to_lack_item(node)
 
 
-def _prefer_items_of_neighbors(view: StoreView, service: Service, affinity: NodeAffinity) -> NodeAffinity:
+def _prefer_items_of_neighbors(view: StoreView, group: ColocationGroup, affinity: NodeAffinity) -> NodeAffinity:
     """Narrow the choice for the first task of a soft-linked group to the nodes that the other members need."""
-    group = find_group(view, service, [*SERVICE_LINKS, Link.LOOPBACK, Link.SOCKET])
     items = list_items(view, group.services) if group.soft_links else set()
     if not items:
         return affinity
@@ -67,3 +70,14 @@ def _prefer_items_of_neighbors(view: StoreView, service: Service, affinity: Node
     best_rank = min(ranks.values(), default=None)
     best = frozenset(id for id, rank in ranks.items() if rank == best_rank)
     return affinity._replace(preferred=best or affinity.preferred)
+
+
+def _prefer_project_node(view: StoreView, group: ColocationGroup, affinity: NodeAffinity) -> NodeAffinity:
+    """Narrow the choice to the node of a member's optional pin, unless the items or the other members need another one."""
+    placements = filter(None, (member.spec.task_template.placement for member in group.services))
+    pins = (placement.pinned for placement in placements if placement.pinned and placement.pinned.optional)
+    for node in filter(None, (view.get(Node, pin.node_id) for pin in pins)):
+        suits_members = not affinity.preferred or node.id in affinity.preferred
+        if suits_members and (affinity.items is None or affinity.items.accepts(node)):
+            return affinity._replace(preferred=frozenset((node.id,)))
+    return affinity

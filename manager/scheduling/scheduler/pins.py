@@ -8,9 +8,10 @@
 
 While a stack is being imported from Docker Compose, that node takes precedence.
 
-A task that is not pinned prefers the node of its socket group (manager/state/volumes/colocation.py), or else the node with its empty or
-detached anonymous volumes, or else that of the other loopback ports of its stack, or of its group's volumes, or else one that suits
-its whole group. manager/scheduling/scheduler/item_affinity.py then restricts it to the nodes with its host paths, devices and images.
+A task that is not pinned prefers the node of its socket group or its host monitors (manager/state/volumes/colocation.py), or else the
+node with its empty or detached anonymous volumes, or else that of the other loopback ports of its stack, or of its group's volumes, or
+else one that suits its whole group. manager/scheduling/scheduler/item_affinity.py then restricts it to the nodes with its host paths,
+devices and images.
 """
 
 from __future__ import annotations
@@ -40,8 +41,9 @@ from manager.state.volumes.colocation import (
     find_group,
     has_constraints,
     has_socket_link,
+    is_host_monitor,
 )
-from manager.state.volumes.group_locations import find_socket_group_node
+from manager.state.volumes.group_locations import find_monitor_node, find_socket_group_node
 from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.sidecar_volumes import with_sidecar_members
 from manager.state.volumes.slot_pins import (
@@ -74,7 +76,9 @@ class NodeAffinity(NamedTuple):
 
     required: NodePin | None = None
     preferred: frozenset[str] = frozenset()
-    is_socket_group_node: bool = False  # the preferred node applies even if the service keeps failing there
+    is_watched_node: bool = (
+        False  # a tool observes the preferred node, which applies even if the service keeps failing there
+    )
     items: ItemRequirement | None = None  # what a node needs, if none is required
     report_wait: str = ""  # describes the nodes' reports that could still change the choice
     members: tuple[MemberNeeds, ...] = ()  # the rest of its sidecar group, which must be able to follow
@@ -144,6 +148,8 @@ def _find_preferred_nodes(
     service = group.services[0]
     if has_socket_link(view, service):
         return _prefer_socket_group_node(view, find_group(view, service, [Link.SOCKET]), assigned)
+    if is_host_monitor(service):
+        return _prefer_monitored_node(view, find_group(view, service, [Link.MONITOR]), assigned)
 
     if pin and (left := find_volumes_left_behind(view, service, pin)):  # a new image may declare them again
         return NodeAffinity(preferred=frozenset(location.node_id for location in left.values()))
@@ -220,8 +226,15 @@ def without_excluded_services(view: StoreView, group: ColocationGroup) -> Coloca
 def _prefer_socket_group_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> NodeAffinity:
     group = without_excluded_services(view, group)
     if node_id := find_socket_group_node(view, group, assigned):
-        return NodeAffinity(preferred=frozenset((node_id,)), is_socket_group_node=True)
+        return NodeAffinity(preferred=frozenset((node_id,)), is_watched_node=True)
     return NodeAffinity(preferred=_nodes_for_whole_group(view, group))
+
+
+def _prefer_monitored_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> NodeAffinity:
+    if node_id := find_monitor_node(view, group, assigned):
+        return NodeAffinity(preferred=frozenset((node_id,)), is_watched_node=True)
+    linked = find_group(view, group.services[0], [*SERVICE_LINKS, Link.MONITOR])
+    return NodeAffinity(preferred=_nodes_for_whole_group(view, linked))
 
 
 def _prefer_group_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> NodeAffinity:

@@ -145,7 +145,7 @@ def _place_root(
     suitable = {node.id for node in view.all(Node) if all(each.is_met_by(view, node) for each in everyone)}
     if not suitable:
         return own
-    if own.preferred & suitable and own.is_socket_group_node:
+    if own.preferred & suitable and own.is_watched_node:
         return own._replace(members=tuple(members))
     current = {find_current_node(view, member) for member in (root, *others)}
     preferred = (current & suitable) or (own.preferred & suitable)

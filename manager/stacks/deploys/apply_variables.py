@@ -20,6 +20,7 @@ from manager.stacks.deploys.mounted_files import with_service_files
 from manager.stacks.deploys.no_start import without_ending_holds, without_starting_services
 from manager.stacks.deploys.partial_deploy import find_running_deployments, find_services_using, merge_deployments
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
+from manager.stacks.deploys.template_authors import authorize_new_values
 from manager.stacks.history.serving import find_running_source
 from manager.stacks.plans.plan import DeployPlan
 from manager.stacks.plans.translate import prepare_deployment
@@ -101,10 +102,12 @@ def plan_apply_variables(
     live_specs: dict[str, ServiceSpec] = {}
     files: dict[FileUse, FileVersion] = {}
     names: list[str] = []
+    evaluations: list[tuple[Deployment, Deployment]] = []
     scope = find_variable_scope(view, name, vault)
     for running in _require_running_deployments(view, stack, vault):
         _check_named_env_files(stack, running, variables.values)
         changed = _reevaluate(with_current_scope(running, scope, variables.values), variables.values)
+        evaluations.append((running, changed.deployment))
         deployment = merge_deployments(deployment, [changed.deployment])
         deployment = replace(deployment, only=sorted([*deployment.only, *changed.services]))
         live_specs |= patch_live_specs(view, name, replace(running, only=changed.services), changed.deployment)
@@ -125,6 +128,8 @@ def plan_apply_variables(
     prepared = with_service_files(prepared, select_exceptions(deployment, files))
     note = f"variables {summarize_names(names)}"
     planned = plan_deploy(view, prepared, vault, note=note, keeps_release=True, live_specs=live_specs)
+    for old, new in evaluations:
+        authorize_new_values(view, name, old, new, planned.changes)
     planned = without_starting_services(view, planned, _is_stopped)
     planned = without_ending_holds(view, planned)
     return planned._replace(changes=[*record_variables(planned.changes, names), *storing])

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from common.compose.dependency_graph import parse_depends_on
 from common.compose.service_names import compose_service_key
 from common.errors import ShoalError
 from common.model import Service, ServiceSpec, Stack, WebRoute
@@ -26,11 +27,13 @@ class Declaration(NamedTuple):
     """Holds a translated service, which has one replica unless it `has_count`.
 
     It `is_rolled_back` if no revision declares the version that runs instead, as after a failed rename.
+    `undefined_dependencies` are the services in its `depends_on` that its revision lacks, as after a failed deploy has removed them.
     """
 
     spec: ServiceSpec
     has_count: bool = False
     is_rolled_back: bool = False
+    undefined_dependencies: frozenset[str] = frozenset()
 
     @property
     def replicas(self) -> int:
@@ -38,9 +41,12 @@ class Declaration(NamedTuple):
 
 
 def read_declaration(prepared: PreparedDeployment, key: str) -> Declaration:
-    service = prepared.deployment.project["services"][key]
+    services = prepared.deployment.project["services"]
+    service = services[key]
     counts = (service.get("scale"), (service.get("deploy") or {}).get("replicas"))
-    return Declaration(prepared.services[key], has_count=any(count is not None for count in counts))
+    has_count = any(count is not None for count in counts)
+    undefined = frozenset(parse_depends_on(service.get("depends_on"), "").keys() - services.keys())
+    return Declaration(prepared.services[key], has_count=has_count, undefined_dependencies=undefined)
 
 
 def find_last_declarations(

@@ -45,7 +45,7 @@ from manager.state.tasks.scale import with_replica_count
 from manager.state.tasks.slots import desired_replicas
 from manager.state.vault import Vault
 from manager.store.base import StoreView
-from manager.validation.confinement_policy import ConfinementPolicy
+from manager.validation.commit_policy import create_policy
 from manager.validation.node_policy import with_node_policy
 from manager.validation.normalization import uses_traefik_labels
 from manager.validation.service_limits import check_service_size
@@ -165,7 +165,7 @@ class _Merge:
 
         spec = self._merge_count(key, last or Declaration(ServiceSpec()), live, new)
         spec = self._merge_routes(key, last.spec if last else ServiceSpec(), live, spec)
-        if last and not last.is_rolled_back and (undone := list_undone_changes(self._view, last.spec, live, new.spec)):
+        if last and not last.is_rolled_back and (undone := list_undone_changes(self._view, last, live, new.spec)):
             self._note(key, f"undoing direct changes to {', '.join(undone)}")
         return spec
 
@@ -275,7 +275,7 @@ class _Merge:
     def _can_change(self, route: WebRoute) -> bool:
         """A deploy user can keep an admin's route, but only exactly as it is."""
         identity = caller.current_caller()
-        return identity.role != DEPLOY or not any(ConfinementPolicy(self._view, identity).struct_violations(route))
+        return identity.role != DEPLOY or not any(create_policy(self._view, identity).struct_violations(route))
 
     def _with_file_names(self, route: WebRoute) -> WebRoute:
         """Refer to the project's secrets and configs by name, so that admission resolves them to their new content."""

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name
 from common.model import Service, Stack
-from common.model.stack import DEPLOYING, REACHED_STATES, SKIPPED, ServiceProgress
+from common.model.stack import DEPLOYING, REACHED_STATES, SKIPPED, SUPERSEDED, ServiceProgress
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.state.progress_lookup import find_running_revision, is_migration, progress_in_revision
 from manager.state.stacks.progress import close_progress, with_progress, without_secondary_failure
@@ -34,17 +34,29 @@ def start_progress(
 ) -> Stack:
     """Return `revised` with a record for each service of its current revision. `skipped` lists the jobs that do not run."""
     service_steps = {step.name: step for step in steps if step.kind == "service"}
+    is_new_revision = revised.current_revision.number != before.current_revision.number
     progress = {}
     for key in revised.current_revision.project.get("services", {}):
         for service in planned.find(Service, "name", cluster_service_name(revised.spec.name, key)):
             record = _initial_record(before, service, service_steps.get(service.spec.name))
             if service.spec.name not in service_steps:
                 record = without_secondary_failure(planned, revised, record)
+                if is_new_revision:
+                    record = _without_replaced_result(service, record)
             if record.state == DEPLOYING and _repeats_reached_definition(before, revised, service):
                 record = replace(record, was_ready=True)
             progress[key] = replace(record, state=SKIPPED) if key in skipped and service.stopped else record
     current = with_progress(revised, revised.current_revision, progress)
     return replace(revised, revisions=[*revised.revisions[:-1], current])
+
+
+def _without_replaced_result(service: Service, record: ServiceProgress) -> ServiceProgress:
+    """Start again if a direct update has replaced the unsuccessful definition with one that has worked."""
+    version = service.spec_version.index
+    is_replaced = record.was_fixed or (record.state == SUPERSEDED and record.stable_version == version)
+    if not is_replaced or record.spec_version == version or service.stopped:
+        return record
+    return ServiceProgress(service_id=service.id, spec_version=version, stable_version=record.stable_version)
 
 
 def _repeats_reached_definition(before: Stack, revised: Stack, service: Service) -> bool:

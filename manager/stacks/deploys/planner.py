@@ -68,6 +68,7 @@ from manager.stacks.services.legacy import STACK_DEPLOY_NOTE, keep_legacy_servic
 from manager.stacks.services.maintenance import carry_over_maintenance
 from manager.stacks.services.moved_tags import apply_moved_tag_policy
 from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
+from manager.stacks.services.pre_start_hooks import awaits_inheritance, is_job_rerun, without_inheritance
 from manager.stacks.services.removed_services import record_removed_services
 from manager.stacks.services.renames import with_rename_fallbacks
 from manager.stacks.services.services import DesiredService, MissingReference, plan_service
@@ -341,6 +342,7 @@ class _DeployPlanner:
         self.steps: list[DeployPlanStep] = []
         self.warnings: list[str] = []
         self.errors = [*translated.errors]
+        self._violations: list[PolicyViolation] = []
         self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
         self._start_stopped, self._rerun_exited = start_stopped, rerun_exited
         self._skipped = skipped
@@ -401,8 +403,8 @@ class _DeployPlanner:
         """Plan one object with `make`. Record a failure as an error at `location` in the compose file."""
         try:
             plan = make(*args)
-        except PolicyViolation:
-            raise  # the request fails with status 403
+        except PolicyViolation as violation:
+            self._violations.append(violation)
         except (NotFound, MissingReference) as error:
             if not self.errors:  # otherwise it may be caused by an earlier error
                 self.errors.append(error if isinstance(error, ComposeError) else ComposeError(location, error.message))
@@ -493,6 +495,8 @@ class _DeployPlanner:
             if existing:
                 self.planned_view.put(existing)
             self._plan_object(f"services.{key}", self._plan_service, desired, existing)
+        self._raise_violations()
+
         # Warnings can compare two services, so collect them after all services are planned.
         for key, spec in () if self.errors else specs.items():
             (admitted,) = self.planned_view.find(Service, "name", spec.name)
@@ -500,6 +504,12 @@ class _DeployPlanner:
             self.warnings += [format_service_note(key, text) for text in warnings]
             private_names = describe_private_names(self.planned_view, admitted.spec, current.get(spec.name.lower()))
             self.warnings += [format_service_note(key, text) for text in private_names]
+
+    def _raise_violations(self) -> None:
+        """Fail with status 403, and list all that the caller is not allowed to deploy. The other errors may only be consequences."""
+        if self._violations:
+            objects = (each for violation in self._violations for each in violation.objects)
+            raise PolicyViolation("\n".join(violation.message for violation in self._violations), *objects)
 
     def _release_claims(
         self, current: dict[str, Service], specs: dict[str, ServiceSpec], spared: Collection[str]
@@ -529,12 +539,20 @@ class _DeployPlanner:
     def _plan_service(self, desired: DesiredService, existing: Service | None) -> ObjectDeployPlan:
         spec = with_local_networks(self.planned_view, desired.spec, self._deployment.local_networks)
         desired = desired._replace(spec=with_owner_versions(self.planned_view, spec))
-        plan = plan_service(self.planned_view, desired, self._stack_name, existing, self._vault, self._new_id)
+        plan = self._plan_spec(desired, existing)
         if desired.key in self._skipped:
             return without_migration(self._view, plan, existing)
         if desired.key in self._skipped_jobs:
             return without_rerun(self._view, plan, existing)
         return plan
+
+    def _plan_spec(self, desired: DesiredService, existing: Service | None) -> ObjectDeployPlan:
+        if existing and awaits_inheritance(existing.spec, desired.spec):
+            as_deployed = desired._replace(spec=without_inheritance(desired.spec, existing.spec))
+            plan = plan_service(self.planned_view, as_deployed, self._stack_name, existing, self._vault, self._new_id)
+            if not is_job_rerun(plan, existing):
+                return plan
+        return plan_service(self.planned_view, desired, self._stack_name, existing, self._vault, self._new_id)
 
     def _remove_orphans(self, kind: type[Any], requests: Iterable[dict[str, Any]]) -> None:
         """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""

@@ -53,5 +53,6 @@ def _check_variables_unchanged(view: StoreView, name: str, deployment: Deploymen
         if stale := find_differences(find_stored_values(template), find_stored_values(current)):
             raise Conflict(
                 f"stored variables of stack {name} changed after the project was read ({summarize_names(sorted(stale))}): "
-                "run the command again"
+                "run the command again",
+                code=ErrorCode.STALE_PLAN,
             )

@@ -16,8 +16,9 @@ from common.model.service import NetworkAttachmentConfig, Placement
 from common.notation.web import WEB_LABEL
 from common.project_paths import stack_of_project_volume
 from common.text.image_reference import parse_reference
-from manager.stacks.deploys.declarations import list_own_routes
+from manager.stacks.deploys.declarations import Declaration, list_own_routes
 from manager.stacks.plans.spec_diff import diff_service_specs
+from manager.stacks.services.pre_start_hooks import awaits_inheritance
 from manager.state.lookup import summarize_names
 from manager.state.tasks.specs import normalize_service_spec
 from manager.store.base import StoreView
@@ -26,17 +27,20 @@ from manager.validation.normalization import normalize_spec
 _NAMED_ENTRIES = ("environment", "deploy", "x-shoal")  # the settings whose entries are named separately
 
 
-def list_undone_changes(view: StoreView, last: ServiceSpec, live: ServiceSpec, new: ServiceSpec) -> list[str]:
+def list_undone_changes(view: StoreView, last: Declaration, live: ServiceSpec, new: ServiceSpec) -> list[str]:
     """Return the settings that `live` has changed since the declaration `last`, and that `new` changes again, except the count."""
+    if awaits_inheritance(live, last.spec):
+        return []  # it has never had the declared settings
+
     try:
-        before, running, after = (_to_comparable(view, spec, last) for spec in (last, live, new))
+        before, running, after = (_to_comparable(view, spec, last) for spec in (last.spec, live, new))
     except InvalidArgument:
         return []  # admission reports it
 
     names = []
     if direct := {field.name for field in diff_service_specs(view, before, running)}:
         names += [_shorten(field.name) for field in diff_service_specs(view, running, after) if field.name in direct]
-    if routes := [*_list_undone_routes(last, live, new)]:
+    if routes := [*_list_undone_routes(last.spec, live, new)]:
         names.append(f"the route {summarize_names(routes)}")
     return [*dict.fromkeys(names)]
 
@@ -68,7 +72,8 @@ def _index_routes(spec: ServiceSpec) -> dict[str, WebRoute]:
     return routes
 
 
-def _to_comparable(view: StoreView, spec: ServiceSpec, last: ServiceSpec) -> ServiceSpec:
+def _to_comparable(view: StoreView, spec: ServiceSpec, declaration: Declaration) -> ServiceSpec:
+    last = declaration.spec
     spec = normalize_service_spec(normalize_spec(view, spec, spec))
     template = spec.task_template
     template = replace(
@@ -86,6 +91,7 @@ def _to_comparable(view: StoreView, spec: ServiceSpec, last: ServiceSpec) -> Ser
         mode=ServiceMode() if spec.mode.replicated else spec.mode,
         update_config=_without_defaults(spec.update_config, last.update_config),
         rollback_config=_without_defaults(spec.rollback_config, last.rollback_config),
+        depends_on=[each for each in spec.depends_on if each.service not in declaration.undefined_dependencies],
         web=[],
     )
 

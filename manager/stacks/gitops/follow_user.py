@@ -1,4 +1,4 @@
-"""Explains how to keep a followed stack deploying when the user that its commits depend on is removed or loses the stack."""
+"""Finds the user that a followed stack's commits depend on, and explains what to do if that user is removed or loses the stack."""
 
 from __future__ import annotations
 
@@ -6,14 +6,44 @@ import shlex
 from collections.abc import Iterator
 from itertools import count
 
-from common.auth.caller import DEPLOY
-from common.model import Service, Stack, User, UserSpec
+from common.auth.caller import DEPLOY, Caller
+from common.errors import InvalidArgument, NotFound
+from common.model import GitOpsSource, Service, Stack, User, UserSpec
 from common.web.service_routes import explicit_web_routes, route_hostnames
 from manager.state.access.commit_inputs import find_restricting_user
 from manager.store.base import StoreView
 from manager.validation.hostname_grants import is_hostname_granted, private_hostname_patterns
 
 _MAX_PREFIX_LENGTH = 50  # leaves space for a suffix in a user name
+
+
+def require_follow_user(view: StoreView, stack: Stack) -> Caller:
+    """Return the user of a stack that already follows. An admin has ended that user's access on purpose, if it is missing."""
+    assert stack.follow is not None
+    user = stack.follow.user
+    try:
+        return require_deploy_user(view, stack.spec.name, stack.follow)
+    except NotFound:
+        raise NotFound(f"user {user} does not exist: {_advise_other_user(view, stack)}") from None
+    except InvalidArgument:
+        cause = f"user {user} does not have the deploy role for stack {stack.spec.name}"
+        raise InvalidArgument(f"{cause}: {_advise_other_user(view, stack)}") from None
+
+
+def _advise_other_user(view: StoreView, stack: Stack) -> str:
+    return f"switch to another user with `{' && '.join(list_replacement_commands(view, stack))}`"
+
+
+def require_deploy_user(view: StoreView, stack: str, source: GitOpsSource) -> Caller:
+    user = next((user.spec for user in view.find(User, "name", source.user)), None)
+    if user is None:
+        command = f"shoal user create --role deploy --stack {stack} --token {source.user}"
+        raise NotFound(f"user {source.user} does not exist: create it with `{command}`")
+    if user.role != DEPLOY or stack not in user.stacks:
+        raise InvalidArgument(
+            f"user {user.name} does not have the deploy role for stack {stack}: grant it with `shoal user update`"
+        )
+    return Caller(user.name, user.role, tuple(user.stacks))
 
 
 def has_lost_user(view: StoreView, stack: Stack) -> bool:

@@ -7,21 +7,20 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from common.auth.caller import DEPLOY, Caller, current_caller
+from common.auth.caller import ADMIN, DEPLOY, Caller, current_caller
 from common.compose.images import KEEP_FOR_DATA
 from common.errors import Conflict, InvalidArgument, NotFound, errors_of_field
 from common.fs.gitsource import normalize_git_url
 from common.ids import random_object_id
-from common.masking import mask_credentials
 from common.model import (
     SECOND,
     ClusterCredentials,
     GitOpsSource,
     Secret,
+    Service,
     Stack,
     StackSpec,
     StackVariables,
-    User,
 )
 from common.model.stack import BUILDING, DEPLOYED, FAILED
 from common.protocol.gitops_api import DeployCommitRequest, PollRepositoryRequest
@@ -29,13 +28,14 @@ from common.revision_notes import COMMIT_NOTE_PREFIX
 from common.text.commits import format_commit
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
 from manager.stacks.gitops.builds import cancel_build, find_attempt, seconds_until_attempt, with_build
-from manager.stacks.gitops.follow_user import list_replacement_commands
+from manager.stacks.gitops.commit_role import check_commit_caller, check_role_enforced, with_commit_role
+from manager.stacks.gitops.follow_user import require_deploy_user
 from manager.stacks.gitops.logins import seal_login, unseal_login
 from manager.stacks.gitops.webhook import without_webhook
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
-from manager.state.access.commit_inputs import find_restricting_user, find_unapproved_user
+from manager.state.grants import REPOSITORY_AUTHOR
 from manager.state.images import pull_credentials
 from manager.state.previews.previews import find_group_of_stack, find_preview_group
 from manager.state.vault import Vault
@@ -52,6 +52,8 @@ def validate_gitops_settings(source: GitOpsSource) -> GitOpsSource:
         raise InvalidArgument(
             f"invalid path {source.path!r}: specify the path of the compose file in the repository", field="Path"
         )
+    if source.role not in ("", ADMIN, DEPLOY):
+        raise InvalidArgument(f"invalid role {source.role!r} for commits: specify {DEPLOY} or {ADMIN}", field="Role")
     if source.every < SECOND:
         raise InvalidArgument("the polling interval must be at least 1s")
     if source.timeout < SECOND:
@@ -72,12 +74,13 @@ def enable_gitops_sync(
 ) -> list[Change]:
     """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound.
 
-    A stack that already follows keeps its branch, user and credentials unless the request has others.
+    A stack that already follows keeps its branch, user, role and credentials unless the request has others.
     It also keeps the SSH host keys, each of which is recorded with its host. `login` is the user name that the URL had.
     """
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     previous = stack.follow or GitOpsSource()
-    source = replace(source, branch=source.branch or previous.branch, user=source.user or previous.user)
+    source = replace(source, branch=source.branch or previous.branch)
+    source = with_commit_role(source, stack.follow)
     check_can_follow(view, name, source)
 
     stack = cancel_build(stack, "the repository settings changed", view.now)
@@ -97,11 +100,12 @@ def check_can_follow(view: StoreView, name: str, source: GitOpsSource) -> None:
     """Check the stack, the secret and the user. Raises Conflict, NotFound, InvalidArgument."""
     with errors_of_field("Name"):
         _check_not_preview(view, name)
+    check_role_enforced(view, source)
     if source.secret:
         git_repository_secret(view, source)
     if source.user:
         with errors_of_field("User"):
-            _require_deploy_user(view, name, source)
+            require_deploy_user(view, name, source)
 
 
 def _check_not_preview(view: StoreView, name: str) -> None:
@@ -134,56 +138,6 @@ def git_repository_secret(view: StoreView, source: GitOpsSource) -> Secret:
             f"secret {source.secret} does not exist: create it with `shoal secret create {source.secret} FILE`"
         )
     return secret
-
-
-def find_build_caller(view: StoreView, stack: Stack) -> Caller:
-    """Return the identity with which the repository's commits are built and deployed. Raises NotFound, InvalidArgument."""
-    assert stack.follow is not None
-    if stack.follow.user:
-        return _require_follow_user(view, stack)
-    if user := find_unapproved_user(view, stack):
-        return Caller(user, DEPLOY, (stack.spec.name,))
-    return Caller(mask_credentials(stack.follow.url))
-
-
-def describe_unapproved_changes(view: StoreView, stack: Stack) -> str:
-    """Explain why the commits of a follow without --user are restricted. Return "" if they are not."""
-    user = find_restricting_user(view, stack)
-    if not user:
-        return ""
-    return (
-        f"Commits have the deploy role, because user {user} changed the stack's variables, files or images. "
-        f"To restore the admin role, an admin reviews them and runs `shoal stack sync --approve {stack.spec.name}`."
-    )
-
-
-def _require_follow_user(view: StoreView, stack: Stack) -> Caller:
-    """Return the user of a stack that already follows. An admin has ended that user's access on purpose, if it is missing."""
-    assert stack.follow is not None
-    user = stack.follow.user
-    try:
-        return _require_deploy_user(view, stack.spec.name, stack.follow)
-    except NotFound:
-        raise NotFound(f"user {user} does not exist: {_advise_other_user(view, stack)}") from None
-    except InvalidArgument:
-        cause = f"user {user} does not have the deploy role for stack {stack.spec.name}"
-        raise InvalidArgument(f"{cause}: {_advise_other_user(view, stack)}") from None
-
-
-def _advise_other_user(view: StoreView, stack: Stack) -> str:
-    return f"switch to another user with `{' && '.join(list_replacement_commands(view, stack))}`"
-
-
-def _require_deploy_user(view: StoreView, stack: str, source: GitOpsSource) -> Caller:
-    user = next((user.spec for user in view.find(User, "name", source.user)), None)
-    if user is None:
-        command = f"shoal user create --role deploy --stack {stack} --token {source.user}"
-        raise NotFound(f"user {source.user} does not exist: create it with `{command}`")
-    if user.role != DEPLOY or stack not in user.stacks:
-        raise InvalidArgument(
-            f"user {user.name} does not have the deploy role for stack {stack}: grant it with `shoal user update`"
-        )
-    return Caller(user.name, user.role, tuple(user.stacks))
 
 
 def read_variables_version(view: StoreView, stack: Stack) -> int:
@@ -231,13 +185,17 @@ def create_poll_request(view: StoreView, stack: Stack, vault: Vault) -> PollRepo
     )
 
 
-def create_deploy_request(view: StoreView, stack: Stack, attempt: str, vault: Vault) -> DeployCommitRequest:
+def create_deploy_request(
+    view: StoreView, stack: Stack, attempt: str, identity: Caller, vault: Vault
+) -> DeployCommitRequest:
+    assert stack.follow is not None
     repository = create_poll_request(view, stack, vault)
     build = find_attempt(stack, attempt)
     return DeployCommitRequest(
         repository=repository,
         attempt=attempt,
-        caller=find_build_caller(view, stack),
+        caller=identity,
+        verifies_builds=_is_trial(stack.follow, identity),
         credentials=pull_credentials.unseal_stack_credentials(vault, stack),
         confirmed_commit=build.confirmed_commit if build else "",
     )
@@ -255,9 +213,7 @@ def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vau
         raise Conflict(f"this build of stack {prepared.name} was canceled or restarted, so it cannot deploy")
     if build.variables_version != read_variables_version(view, stack):
         raise Conflict("the stack's stored variables changed during the build, which therefore starts again")
-    expected = find_build_caller(view, stack)  # the user may have lost access during the build
-    if expected.role == DEPLOY and current_caller().role != DEPLOY:
-        raise Conflict(f"user {expected.name} changed the stack during the build, which therefore starts again")
+    check_commit_caller(view, stack, current_caller())
 
     source = deployment.source or build.source
     deployment = replace(deployment, author=stack.follow.url, source=source, moved_tags=KEEP_FOR_DATA)
@@ -272,4 +228,20 @@ def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vau
     others = [change for change in planned.changes if not isinstance(change.object, Stack)]
     deployed = replace(build, status=DEPLOYED, source=source, error="", revision=planned.plan.revision)
     revised = with_build(replace(revised, commit=source.commit, is_new_follow=False), deployed)
+    if _is_trial(stack.follow, current_caller()):
+        revised = replace(revised, follow=replace(stack.follow, role=DEPLOY))
+        others = [*map(_with_admins_rollback, others)]
     return planned._replace(changes=[*others, PutObject(revised)])
+
+
+def _is_trial(follow: GitOpsSource, identity: Caller) -> bool:
+    """Return whether the success of this commit takes the admin role from a follow that predates version 0.9.0."""
+    return identity.is_repository and not follow.role
+
+
+def _with_admins_rollback(change: Change) -> Change:
+    """Let an automatic rollback restore the version before the trial, which may need the admin role."""
+    match change:
+        case PutObject(object=Service() as service) if service.updated_by == REPOSITORY_AUTHOR:
+            return PutObject(replace(service, updated_by=""))
+    return change

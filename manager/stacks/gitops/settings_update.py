@@ -5,12 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
+from common.auth.caller import DEPLOY
 from common.errors import Conflict, errors_of_field
 from common.follow_settings import merge_follow_settings
 from common.fs.gitsource import split_git_login
 from common.model import GitOpsSource
 from common.model.base import Spec
+from manager.stacks.gitops.commit_role import with_commit_role
 from manager.stacks.gitops.gitops import validate_gitops_settings
 from manager.stacks.revisions import find_stack
 from manager.store.base import StoreView
@@ -24,6 +27,7 @@ class FollowChanges(Spec, frozen=True, kw_only=True):
     path: str = ""
     secret: str = ""
     user: str = ""
+    role: str = ""
 
     @property
     def login(self) -> str:
@@ -38,7 +42,7 @@ class FollowChanges(Spec, frozen=True, kw_only=True):
 
         with errors_of_field("URL"):
             merged = merge_follow_settings(msgspec.to_builtins(previous) or {}, changes)
-        return validate_gitops_settings(msgspec.convert(merged, GitOpsSource))
+        return with_commit_role(validate_gitops_settings(msgspec.convert(merged, GitOpsSource)), previous)
 
 
 class FollowUpdate(Spec, frozen=True, kw_only=True):
@@ -54,6 +58,8 @@ def check_settings_unchanged(view: StoreView, name: str, expected: GitOpsSource 
     current = stack.follow if stack else None
     if current == expected:
         return
+    if current and expected and not expected.role and current == replace(expected, role=DEPLOY):
+        return  # the default role can be omitted
     if current is None:
         raise Conflict(f"stack {name} no longer follows a repository: connect it again to resume its deploys")
     raise Conflict(f"the repository settings of stack {name} have changed in the meantime: review them and start again")

@@ -66,6 +66,7 @@ class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     name: str
     revision: int
     changed: bool
+    id: str | msgspec.UnsetType = msgspec.UNSET  # only in a dry run; see manager/stacks/deploys/plan_id.py
     steps: list[DeployPlanStep] = []
     notes: list[str] = []
     stops: list[str] = []  # see manager/stacks/deploys/stops.py

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator
 from itertools import accumulate
 from typing import Any
@@ -78,6 +79,7 @@ _COMPOSE_NAMES = {
 _MAX_COMPOSE_NAME_DEPTH = max(len(name.split(".")) for name in _COMPOSE_NAMES)
 _HIDDEN_FIELDS = {
     "Confined",
+    "FromCommit",
     "Traefik",
     *(
         f"deploy.labels.{label}"
@@ -222,8 +224,12 @@ def _flatten(value: Any, path: str) -> Iterator[tuple[str, str]]:
         for key, item in value.items():
             yield from _flatten(item, f"{path}.{key}" if path else key)
     elif isinstance(value, list) and value and all(isinstance(item, dict) for item in value):
+        counts = Counter[str]()
         for index, item in enumerate(value):
             entry_key = next((str(item[key]) for key in _LIST_ENTRY_KEYS if key in item), str(index))
+            counts[entry_key] += 1
+            if counts[entry_key] > 1:  # such as a hostname's second route, or a port for both TCP and UDP
+                entry_key += f"#{counts[entry_key]}"
             yield from _flatten(item, f"{path}.{entry_key}")
     elif path == f"{_CONTAINER_PREFIX}Env":
         for setting in value:

@@ -90,14 +90,12 @@ def _resolve_services(
 ) -> Iterator[_Conflict]:
     fixer = ServiceFixer(file, policy, specs)
     for key, spec in specs.items():
-        violations = [
-            *policy.spec_violations(spec),
-            *middleware_violations(spec),
-            *limit_violations(spec, policy.group),
-        ]
+        violations = _list_violations(policy, spec)
         remaining: Sequence[Violation]
-        if is_pre_start_job(key):  # the file has no such service, and the job inherits the rest from its owner
-            remaining = [each for each in violations if each.field in ("image", "privileged")]
+        if is_pre_start_job(key):  # the file has no such service, and a fix of its owner covers what it inherits
+            owners = (specs[name] for name in specs if is_pre_start_job(key, name))
+            inherited = {each.reason for owner in owners for each in _list_violations(policy, owner)}
+            remaining = [each for each in violations if each.field == "image" or each.reason not in inherited]
         else:
             remaining = fixer.fix(key, violations)
         unresolved = {violation.reason for violation in remaining}
@@ -108,6 +106,10 @@ def _resolve_services(
     if tasks > policy.group.max_tasks:
         fits = fixer.scale_down() <= policy.group.max_tasks
         yield _Conflict(f"the preview {describe_excess_tasks(policy.group, tasks)}", fits)
+
+
+def _list_violations(policy: PreviewPolicy, spec: ServiceSpec) -> list[Violation]:
+    return [*policy.spec_violations(spec), *middleware_violations(spec), *limit_violations(spec, policy.group)]
 
 
 def _resolve_objects(file: OverrideFile, policy: PreviewPolicy, prepared: PreparedDeployment) -> Iterator[_Conflict]:

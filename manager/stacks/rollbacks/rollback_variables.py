@@ -18,6 +18,7 @@ from manager.stacks.deploys.apply_variables import record_variables
 from manager.stacks.deploys.live_specs import patch_live_specs
 from manager.stacks.deploys.partial_deploy import find_running_deployments
 from manager.stacks.deploys.planner import PlannedDeploy
+from manager.stacks.deploys.template_authors import authorize_new_values
 from manager.stacks.plans.plan import DeployPlan
 from manager.stacks.revisions import deployment_from_revision, read_service_files
 from manager.stacks.separate_files import SeparateFiles, without_service_suffix
@@ -103,6 +104,11 @@ class RollbackVariables:
         names = {*used, *(name for template in self._current.templates.values() for name in template.values)}
         waiting = {key for key in names if used.get(key) != stored.get(key)}
         return {key: value for key, value in stored.items() if key not in waiting} | self._deployed
+
+    def authorize(self, rollback: PlannedDeploy) -> None:
+        """Raise PolicyViolation if the current values give the target's files more than their author can set."""
+        target, _ = self._separate.join(self._target)
+        authorize_new_values(self._view, self._stack.spec.name, target, self.deployment, rollback.changes)
 
     def complete(self, rollback: PlannedDeploy) -> PlannedDeploy:
         """Add the notes and, for an undo, the changes to the stored values, without which the next deploy would revert it."""

@@ -58,7 +58,7 @@ def select_by_files(view: StoreView, name: str, command: CommandFiles, vault: Va
     stack = find_stack(view, name)
     command = complete_command_files(stack, command)
     declared = {key for keys in command.services.values() for key in keys}
-    deployed = {project_service_key(each.spec.name, each.spec.labels) for each in _list_services(view, name)}
+    deployed = list_service_keys(view, name)
     declared_names = {key.lower() for key in declared}
     undeclared = frozenset(key for key in deployed if key.lower() not in declared_names)
     if not undeclared:
@@ -89,6 +89,11 @@ def find_services_by_key(view: StoreView, name: str) -> Mapping[str, Service]:
     """Omit one-off jobs."""
     services = stack_services_by_id(view, name).values()
     return {compose_service_key(service.spec.name, service.spec.labels): service for service in services}
+
+
+def list_service_keys(view: StoreView, name: str) -> set[str]:
+    """Include the keys of which only a one-off job remains."""
+    return {project_service_key(each.spec.name, each.spec.labels) for each in _list_services(view, name)}
 
 
 def list_with_one_offs(view: StoreView, name: str, keys: Collection[str]) -> list[Service]:

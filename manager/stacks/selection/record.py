@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Deployment, Stack
 from common.model.stack import FileSet
-from manager.stacks.selection.coverage import complete_command_files
+from manager.stacks.selection.coverage import complete_command_files, list_service_keys
 from manager.stacks.selection.enabled_services import list_enabled_services, list_enabled_without_files
 from manager.stacks.selection.file_sets import list_recorded_services, prune_file_sets, with_read_files
 from manager.stacks.selection.projects import group_services
@@ -42,7 +42,8 @@ def record_selection(
             sets = with_read_files(sets, complete_command_files(before, deployment.files), own)
         enabled = sorted(own | deployed & _list_still_enabled(before, sets, others))
 
-    sets = prune_file_sets(sets, retained, () if is_from_history else deployment.project["services"])
+    present = list_service_keys(planned, revised.spec.name)  # a one-off job can outlast its service's revisions
+    sets = prune_file_sets(sets, retained | present, () if is_from_history else deployment.project["services"])
     remembered = _list_remembered(before, has_files=deployment.files is not None)
     grouped = deployed | (remembered & retained & list_recorded_services(sets))
     return replace(revised, file_sets=sets, enabled_services=enabled, projects=group_services(sets, grouped))

@@ -5,8 +5,11 @@ Sources name the first compose file for every service, and each later file for t
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Mapping
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from common.model import Deployment, Stack
 from common.model.stack import (
@@ -14,11 +17,13 @@ from common.model.stack import (
     CommandFiles,
     DeployedFile,
     FileSet,
+    GitOpsSource,
     ProjectIdentity,
     SourceFile,
     VariableTemplate,
 )
 from common.service_selection import FOLLOWED_DIRECTORY
+from common.text.git_addresses import normalize_remote
 from manager.stacks.revisions import unseal_templates
 from manager.stacks.selection.file_sets import canonicalize_file_name, is_same_project, list_recorded_services
 from manager.state.vault import Vault
@@ -62,13 +67,25 @@ def read_file_sets(stack: Stack | None, vault: Vault) -> list[FileSet]:
 def _describe_deploy(stack: Stack, key: str, sources: list[SourceFile]) -> _Deploy:
     directory = stack.directories.get(key, "")
     first = sources[0]
-    project = ProjectIdentity(
-        directory=FOLLOWED_DIRECTORY if key in _list_followed_services(stack) else directory,
-        checkout=first.checkout,
-        id=stack.project_ids.get(directory, ""),
-    )
+    project = ProjectIdentity(directory=directory, checkout=first.checkout, id=stack.project_ids.get(directory, ""))
+    if stack.follow and key in _list_followed_services(stack):
+        project = replace(project, directory=FOLLOWED_DIRECTORY)
+        if path := _find_followed_directory(stack.follow, first):
+            project = replace(project, repository=normalize_remote(stack.follow.url), path=path)
     group = next((each.services for each in stack.projects if key in each.services), [])
     return _Deploy(project, canonicalize_file_name(first.file), bool(first.chosen_by), group)
+
+
+def _find_followed_directory(follow: GitOpsSource, first: SourceFile) -> str:
+    """Return the project's directory in the repository, or "" if COMPOSE_FILE may have chosen another one."""
+    path = posixpath.normpath(follow.path.lstrip("/"))
+    if path == GitOpsSource().path:
+        return "" if first.chosen_by else "."
+
+    directory, name = posixpath.split(path)
+    if name == first.file:
+        return directory or "."
+    return "" if first.chosen_by else path
 
 
 def _list_followed_services(stack: Stack) -> set[str]:

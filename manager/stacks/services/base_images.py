@@ -18,6 +18,7 @@ from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.plans.plan import ServiceBases
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.services.moved_tags import find_last_image_change
+from manager.state.images.outdated_images import find_build_bases
 from manager.state.volumes.data_images import has_service_data, may_have_stored_data
 from manager.store.base import StoreView
 
@@ -37,7 +38,7 @@ def describe_service_bases(view: StoreView, prepared: PreparedDeployment) -> dic
         if key in prepared.services and key in prepared.deployment.images:
             record = _find_unreleased_build(view, prepared.name, _read_image(spec), released_at)
         if record is None and key in deployed:
-            record = _find_build(view, prepared.name, _read_image(deployed[key]))
+            record = find_build_bases(view, prepared.name, _read_image(deployed[key]))
 
         described[key] = ServiceBases(
             has_data=has_service_data(view, spec),
@@ -55,12 +56,12 @@ def warn_about_older_bases(view: StoreView, prepared: PreparedDeployment) -> Ite
         if pin is None or key not in deployed:
             continue
         new_image = _read_image(spec)._replace(digest=pin.digest)
-        after = _find_build(view, prepared.name, new_image)
+        after = find_build_bases(view, prepared.name, new_image)
         if after is None:
             continue
 
         old_image = _read_image(deployed[key])
-        before = _find_build(view, prepared.name, old_image)
+        before = find_build_bases(view, prepared.name, old_image)
         if before and before.images:
             yield from _compare_records(key, before, after)
             continue
@@ -136,12 +137,6 @@ def _read_image(spec: ServiceSpec) -> ImageReference:
 
 def _find_manifest(view: StoreView, image: ImageReference) -> RegistryManifest | None:
     return view.get(RegistryManifest, repository_object_id(image.path, image.digest))
-
-
-def _find_build(view: StoreView, stack: str, image: ImageReference) -> BuildBases | None:
-    manifest = _find_manifest(view, image)
-    records = [record for record in manifest.bases if record.stack == stack] if manifest else []
-    return records[-1] if records else None
 
 
 def _find_unreleased_build(

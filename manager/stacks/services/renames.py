@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from common.auth import caller
-from common.auth.caller import DEPLOY
 from common.compose.names import VOLUMES_RENEWED_LABEL
 from common.compose.service_names import SERVICE_KEY_LABEL
 from common.model import ContainerSpec, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import writable_host_paths
 from common.web.service_routes import explicit_web_routes
+from manager.state.grants import name_update_author
 from manager.state.images import pull_credentials
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.policy import service_policy
@@ -128,7 +128,7 @@ def _inherit_fallback(view: StoreView, removed: Service, created: Service, vault
     return replace(
         with_inherited_fallback(view, created, _under_new_name(spec, created.spec), fallback),
         previous_credentials=pull_credentials.transfer_credentials(vault, credentials, removed.id, created.id),
-        updated_by=identity.name if identity.role == DEPLOY else "",
+        updated_by=name_update_author(identity),
     )
 
 

@@ -49,7 +49,7 @@ from manager.stacks.services.rerun import (
 from manager.state.constraints import fits_platform
 from manager.state.images import pull_credentials
 from manager.state.lookup import node_name
-from manager.state.scoped_view import caller_owns_name, view_for_caller
+from manager.state.scoped_view import caller_owns_name, view_for_references
 from manager.state.services.finishing import describe_update_order
 from manager.state.services.network_names import SpecOrigin, without_name_scopes
 from manager.state.services.policy import active_update_policy, has_inferred_order, with_policy
@@ -77,6 +77,7 @@ from manager.validation.admission import (
     with_default_restart_of,
     with_name_scopes,
 )
+from manager.validation.confinement_policy import PolicyViolation
 from manager.validation.node_policy import with_node_policy
 from manager.validation.references import referenced_object_ids
 from manager.validation.traefik import PlannedMiddlewares
@@ -121,7 +122,8 @@ def plan_service(
 ) -> ObjectDeployPlan:
     """Plan one service. `existing` is the existing service with that name, if any. Raises InvalidArgument, NotFound, Conflict."""
     referenced = referenced_object_ids(existing.spec) if existing else ()
-    spec = _resolve_file_references(view_for_caller(view, caller.current_caller(), referenced), desired, desired.spec)
+    visible = view_for_references(view, caller.current_caller(), referenced)
+    spec = _resolve_file_references(visible, desired, desired.spec)
     _check_external_volumes(view, desired)
     _check_driver_options(view, desired, existing)
     try:
@@ -313,6 +315,8 @@ def _describe_update(view: StoreView, desired: DesiredService, existing: Service
 def plan_service_update(view: StoreView, old: Service, new: Service) -> DeployPlanStep:
     """Return the plan step for a direct service update, outside a stack deploy."""
     fields = _diff_definitions(view, old.spec, new.spec)
+    if old.stopped and not new.stopped:
+        fields.append(_STARTED)
     return _with_restarts(
         view, DeployPlanStep(kind="service", name=new.spec.name, action="update", fields=fields), old, new
     )
@@ -327,7 +331,7 @@ def _with_markers_of(source: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
     markers = (COMPOSE_MODE_LABEL, DEFAULT_RESTART_LABEL, RETAINS_DATA_LABEL)
     labels = {name: value for name, value in spec.labels.items() if name not in markers}
     labels |= {name: value for name, value in source.labels.items() if name in markers}
-    return replace(spec, labels=labels, confined=source.confined)
+    return replace(spec, labels=labels, confined=source.confined, from_commit=source.from_commit)
 
 
 def _resolve_file_references(view: StoreView, desired: DesiredService, spec: ServiceSpec) -> ServiceSpec:
@@ -361,7 +365,9 @@ def _check_external_volumes(view: StoreView, desired: DesiredService) -> None:
     Other users' volumes are skipped, because a later check rejects them regardless of their location.
     """
     template, user = desired.spec.task_template, caller.current_caller()
-    for name in (name for name in external_volumes(template) if caller_owns_name(view, user, name)):
+    for name in (
+        name for name in external_volumes(template) if user.is_repository or caller_owns_name(view, user, name)
+    ):
         holders = [node for node in view.all(Node) if ExternalVolumeFilter([name]).accepts_node(NodeLoad(node))]
         if not any(node_satisfies_placement(node, template) for node in holders):
             where = ", ".join(map(node_name, holders))
@@ -398,6 +404,8 @@ def _check_image_exists(desired: DesiredService) -> None:
     replicated = desired.spec.mode.replicated
     runs_no_tasks = replicated is not None and replicated.replicas == 0 and desired.spec.autoscale is None
     if desired.image.error and not runs_no_tasks:
+        if desired.image.is_forbidden:
+            raise PolicyViolation(f"service {desired.spec.name} {desired.image.error}", ("service", desired.spec.name))
         code = ErrorCode.PULL_DENIED if desired.image.is_denied else ""
         raise ComposeError(f"services.{desired.key}.image", desired.image.error, code=code)
 

@@ -11,12 +11,14 @@ from typing import NamedTuple
 import msgspec
 
 from common.compose.variables import (
+    DOTENV,
     MAX_FILE_NAME_LENGTH,
     MAX_NAME_LENGTH,
     StoredVariables,
     check_env_file_name,
     is_variable_name,
     plain_key,
+    split_variable_key,
     variable_key,
     with_plain_keys,
 )
@@ -49,6 +51,7 @@ class DeployedEnvFiles(NamedTuple):
 
     names: frozenset[str] = frozenset()
     by_service: Mapping[str, Sequence[str]] = {}
+    keys: frozenset[str] = frozenset()  # of the variables that the services got from them
 
 
 class ParsedUpload(NamedTuple):
@@ -70,10 +73,14 @@ def find_deployed_env_files(view: StoreView, name: str, vault: Vault) -> Deploye
     names = {file for files in by_service.values() for file in files}
     if stack.origin:
         names |= {*(stack.origin.env_files or ())} - {*stack.origin.files}
-    return DeployedEnvFiles(frozenset(names), by_service)
+    read_files = (file for template in templates.values() for file in template.files)
+    keys = {variable_key(file.name, variable) for file in read_files for variable in file.local or ()}
+    return DeployedEnvFiles(frozenset(names), by_service, frozenset(keys))
 
 
-def parse_upload(upload: EnvFileUpload, stored: StoredVariables, deployed: DeployedEnvFiles) -> ParsedUpload:
+def parse_upload(
+    upload: EnvFileUpload, stored: StoredVariables, deployed: DeployedEnvFiles, *, refuses_duplicates: bool = False
+) -> ParsedUpload:
     """Return the update that stores the file. It can be slow, so call it in a thread. Raises InvalidArgument, TooLarge."""
     notes: list[str] = []
     with errors_of_field("As"):
@@ -83,6 +90,8 @@ def parse_upload(upload: EnvFileUpload, stored: StoredVariables, deployed: Deplo
     with errors_of_field("As"):
         names = [entry.name for entry in entries]
         name = choose_stored_file(target, names, stored, notes.append, is_named=bool(upload.named))
+        if refuses_duplicates and not target.name:
+            _check_no_duplicates(names, stored, deployed)
     with errors_of_field("Content"):
         file = _expand(entries, name, stored)
 
@@ -118,6 +127,18 @@ def _find_target(
     else:
         name = match_file_name(upload.file_name or "-", deployed.names, stored)
     return build_import_target(name, deployed.by_service, is_raw=upload.raw)
+
+
+def _check_no_duplicates(names: Sequence[str], stored: StoredVariables, deployed: DeployedEnvFiles) -> None:
+    """Reject new project variables that an env file already has, because its services would keep the old values."""
+    new_names = {*names} - with_plain_keys(stored.values).keys()
+    for key in sorted({*stored.values, *deployed.keys}):
+        file, name = split_variable_key(key)
+        if file not in ("", DOTENV) and name in new_names:
+            raise InvalidArgument(
+                f"{name} is already a variable of {file}: to change it, have the values stand in for {file}. "
+                f"To add variables for the compose files, have them stand in for {DOTENV}"
+            )
 
 
 def _read_entries(upload: EnvFileUpload, report: ReportNote, *, allows_empty: bool) -> list[DotenvEntry]:

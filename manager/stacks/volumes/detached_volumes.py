@@ -73,6 +73,15 @@ def find_detachments(
                 yield Detachment(key, volume, cause)
 
 
+def find_undeclared_data(view: StoreView, service: Service, image_paths: Sequence[str]) -> Iterator[AttachedVolume]:
+    """Yield the volumes with data that the service would lose if only its image changed, to one with these VOLUME paths."""
+    declared = {path.rstrip("/") for path in image_paths}
+    for volume in _find_attached_volumes(view, service):
+        path = volume.report.path
+        if volume.report.has_data and path not in declared and find_mount(_container(service), path) is None:
+            yield volume
+
+
 def record_returning_volumes(
     planned: StoreView, stack: str, image_volumes: Mapping[str, Sequence[str]]
 ) -> Iterator[Change]:

@@ -38,7 +38,7 @@ def _format_service_names(services: Collection[str]) -> str:
 
 def _pin_reason(spec: ServiceSpec) -> str:
     placement = spec.task_template.placement
-    return placement.pinned.reason if placement and placement.pinned else ""
+    return placement.pinned.reason if placement and placement.pinned and not placement.pinned.optional else ""
 
 
 def _keeps_anonymous_volumes(spec: ServiceSpec) -> bool:

@@ -1,10 +1,13 @@
-"""Builds audit records, which list the caller and the objects that a request changed. They contain field names, but never values."""
+"""Builds audit records, which list the caller and the objects that a request changed or accessed.
+
+They contain field names, but never values.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextvars import ContextVar
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
@@ -20,6 +23,7 @@ from common.model import (
     Volume,
 )
 from common.model.kinds import STORED_KINDS, kind_noun
+from common.protocol.access_audit import UserAccess
 from common.responses.cluster import AuditedObjectJson, AuditRecordJson
 from manager.state.lookup import node_name
 from manager.store.audit_trail import AuditEntry
@@ -33,7 +37,7 @@ _action: ContextVar[str] = ContextVar("action", default="")
 
 
 class AuditedObject(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Describes one affected object. `action` is create, update, remove, or use (of an existing secret).
+    """Describes one affected object. `action` is create, update, remove, use (of an existing secret), or that of an Access.
 
     `fields` lists the updated fields by their API names.
     """
@@ -48,7 +52,7 @@ class AuditedObject(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Describes one request. `user` and `address` come from common/auth/caller.py, and `omitted` counts the objects left out.
     `node` is the ID of the manager that served the request. `host` is its name, in case the node is removed later. Older releases
-    ignore trailing fields.
+    ignore trailing fields. `accessed_at` is set for an access, which its node reports afterward; `node` is then that node.
     """
 
     user: str
@@ -59,6 +63,7 @@ class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     objects: Sequence[AuditedObject] = ()
     omitted: int = 0
     host: str = ""
+    accessed_at: datetime | None = None
 
 
 _decode = msgspec.msgpack.Decoder(AuditRecord).decode
@@ -82,9 +87,40 @@ def encode_audit_record(view: StoreView, changes: Iterable[Change], node_id: str
     if not objects:
         return b""
     origin = identity.name[:MAX_TEXT_LENGTH], identity.role, identity.address, node_id, _action.get()[:MAX_TEXT_LENGTH]
-    node = view.get(Node, node_id)
-    host = node_name(node)[:MAX_TEXT_LENGTH] if node else ""
+    host = _host_name(view, node_id)
     return msgspec.msgpack.encode(AuditRecord(*origin, objects[:MAX_OBJECTS], max(len(objects) - MAX_OBJECTS, 0), host))
+
+
+def encode_access_record(view: StoreView, reported: UserAccess, node_id: str) -> bytes:
+    """Encode the audit record for an access on a node, which is trusted with neither the sizes nor the time."""
+    access = reported.access
+    accessed = AuditedObject(
+        kind=access.kind[:MAX_TEXT_LENGTH],
+        id=access.id[:MAX_TEXT_LENGTH],
+        name=access.name[:MAX_TEXT_LENGTH],
+        action=access.action[:MAX_TEXT_LENGTH],
+        fields=[access.detail[:MAX_TEXT_LENGTH]] if access.detail else [],
+    )
+    record = AuditRecord(
+        user=reported.user[:MAX_TEXT_LENGTH],
+        role=reported.role,
+        address=reported.address[:MAX_TEXT_LENGTH],
+        node=node_id,
+        action=reported.request[:MAX_TEXT_LENGTH],
+        objects=[accessed],
+        host=_host_name(view, node_id),
+        accessed_at=datetime.fromtimestamp(min(max(reported.at, 0), view.now.timestamp()), UTC),
+    )
+    return msgspec.msgpack.encode(record)
+
+
+def _host_name(view: StoreView, node_id: str) -> str:
+    node = view.get(Node, node_id)
+    return node_name(node)[:MAX_TEXT_LENGTH] if node else ""
+
+
+def audit_entry_time(entry: AuditEntry) -> datetime:
+    return _decode(entry.record).accessed_at or entry.at
 
 
 def format_audit_entry(view: StoreView, entry: AuditEntry) -> AuditRecordJson:
@@ -96,7 +132,7 @@ def format_audit_entry(view: StoreView, entry: AuditEntry) -> AuditRecordJson:
     ]
     return {
         "Revision": entry.revision,
-        "Time": _format_time(entry.at),
+        "Time": _format_time(record.accessed_at or entry.at),
         "User": record.user,
         "Role": record.role,
         "Address": record.address,

@@ -1,7 +1,7 @@
 """Records that a deploy user has changed what a stack's commits are deployed with.
 
 Apart from the repository, a commit uses the stored variables, and the last deploy's choice of files and its images. Any of them can
-decide what gets access to a host, so commits have that user's role until an admin approves (manager/stacks/gitops/gitops.py).
+decide what gets access to a host, so commits have that user's role until an admin approves (manager/stacks/gitops/commit_role.py).
 
 What has changed is recorded only for the review (manager/stacks/gitops/review.py). Version 0.7.0 dropped those records, and they
 stay unknown until the approval.
@@ -24,7 +24,7 @@ MAX_UNAPPROVED_KEYS = 2 * MAX_VARIABLES  # per stack; enough to replace all vari
 
 
 def record_unapproved_changes(view: StoreView, changes: Sequence[Change], identity: Caller) -> Sequence[Change]:
-    if identity.role != DEPLOY:
+    if identity.role != DEPLOY or identity.is_repository:
         return changes
     return [_record_user(view, change, identity.name) for change in changes]
 

@@ -39,21 +39,29 @@ def revoke_credential(user: User, digest: bytes, now: datetime) -> User:
     token, certificate = (
         None if cred is None or cred.digest == digest else cred for cred in (user.token, user.certificate)
     )
+    user = replace(user, refresh=find_newest_refresh_token(user))
     tokens = [cred for cred in user.tokens if cred.digest != digest]
     return prune_login_sessions(replace(user, token=token, certificate=certificate, tokens=tokens), now)
+
+
+def find_newest_refresh_token(user: User) -> bytes:
+    """Return the OIDC refresh token of the user's latest sign-in, encrypted, or b"". Up to 0.8.0, only its session stored it."""
+    sessions = [token for token in user.tokens if token.refresh]
+    if user.refresh or not sessions:
+        return user.refresh
+    return max(sessions, key=lambda session: session.created_at).refresh
 
 
 def prune_login_sessions(user: User, now: datetime) -> User:
     """Return the user without the sessions that have expired or whose source credential is no longer valid."""
     valid = {cred.digest for _, cred in iter_credentials(user) if cred.expires_at > now}
-    return replace(
-        user,
-        tokens=[
-            token
-            for token in user.tokens
-            if token.kind == TOKEN or (token.digest in valid and (not token.source or token.source in valid))
-        ],
-    )
+    tokens = [
+        token
+        for token in user.tokens
+        if token.kind == TOKEN or (token.digest in valid and (not token.source or token.source in valid))
+    ]
+    needs_refresh_token = any(token.refresh for token in tokens)
+    return replace(user, tokens=tokens, refresh=user.refresh if needs_refresh_token else b"")
 
 
 def limit_login_sessions(user: User, now: datetime) -> User:

@@ -43,17 +43,17 @@ def find_registry_credentials(view: StoreView, registry: str) -> ClusterCredenti
 
 def credentials_for_service(view: StoreView, service: Service) -> list[ClusterCredentials]:
     """Return the credentials that the service may use for the images in its current and previous specs."""
-    return [account for account in _find_matching_credentials(view, service) if _may_use(service, account)]
+    return [account for account in _find_matching_credentials(view, service) if may_use_credentials(service, account)]
 
 
 def find_withheld_registries(view: StoreView, service: Service) -> tuple[str, ...]:
     """Return the service's registries for which the cluster has credentials that the service may not use."""
     accounts = _find_matching_credentials(view, service)
-    return tuple(account.spec.name for account in accounts if not _may_use(service, account))
+    return tuple(account.spec.name for account in accounts if not may_use_credentials(service, account))
 
 
-def _may_use(service: Service, credentials: ClusterCredentials) -> bool:
-    return credentials.spec.shared or not service.spec.confined
+def may_use_credentials(service: Service, credentials: ClusterCredentials) -> bool:
+    return credentials.spec.shared or not service.spec.confined or service.spec.from_commit
 
 
 def _find_matching_credentials(view: StoreView, service: Service) -> list[ClusterCredentials]:

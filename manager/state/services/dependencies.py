@@ -68,6 +68,15 @@ def list_running_dependencies(view: StoreView, service: Service) -> Iterator[tup
                 dependents.append((target, is_required))
 
 
+def list_healthy_owners(spec: ServiceSpec) -> tuple[str, ...]:
+    """Return the sidecar's owners whose health it depends on. Its node waits for that again whenever they restart."""
+    owners = list_group_owner_names(spec)
+    if not owners:
+        return ()
+    awaited = {qualify_service_name(spec, each.service) for each in spec.depends_on if each.condition == "healthy"}
+    return tuple(name for name in owners if name in awaited)
+
+
 def is_awaited_to_complete(view: StoreView, service: Service) -> bool:
     return any(_list_completion_waits(view, service))
 
@@ -87,7 +96,7 @@ def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | No
         target = resolve_dependency(view, service, dependency)
         if target and _is_condition_met(view, target, dependency.condition):
             continue
-        if target and _awaits_port_of_sharer(view, target, service):
+        if target and _may_await_sharer(view, target, service, dependency.condition):
             continue
         if target and dependency.condition == "completed" and is_stopped_after_completion(view, target):
             continue  # as in Compose, stopping a container that has exited changes nothing
@@ -98,11 +107,12 @@ def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | No
     return None
 
 
-def _awaits_port_of_sharer(view: StoreView, owner: Service, sharer: Service) -> bool:
-    """Return whether the owner's new task waits for a port in its network, which may be the sharer's to open."""
+def _may_await_sharer(view: StoreView, owner: Service, sharer: Service, condition: str) -> bool:
+    """Return whether the owner's new task meets the condition, and may need the sharer to open a port or to pass its health check."""
     if owner.spec.name not in list_group_owner_names(sharer.spec):
         return False
-    return any(task.status.reason in PORT_WAITS for task in tasks_in_phase(view, owner, "starting"))
+    starting = tasks_in_phase(view, owner, "starting")
+    return any(condition == "started" or task.status.reason in PORT_WAITS for task in starting)
 
 
 def is_blocked_by_stopped(view: StoreView, service: Service, dependency: Dependency, target: Service) -> bool:

@@ -6,12 +6,14 @@ A service declares its compose name, its aliases and its hostname. The first rul
 2. A name that the stored spec publishes stays published for as long as it is declared, whoever deploys.
 3. An admin publishes a name by deploying files that declare it, or by adding it with `service create`, `service update` or the editor.
    An admin's rollback publishes the names that its revision published (manager/stacks/deploys/published_names.py).
+   A confined commit publishes the names that no other stack has (taken_names.py).
 4. Otherwise, a name that the stack has stays as it is, even if it moves to another of its services.
 5. A deploy user's new name is private. An automatic rollback adds no new names, because it restores a version that still runs.
 6. Versions before 0.8.0 published a deploy user's hostname. It stays published unless another stack has that name.
 
 Admission records the result in each attachment, and endpoints only read it, so a change restarts no task. The deploy role's
-`container_name` always falls under rule 1. A preview is a deploy user's stack whoever deploys it, and has only rules 1 and 5.
+`container_name` is always published, so admission restricts it. A preview is a deploy user's stack whoever deploys it,
+and has only rules 1 and 5.
 """
 
 from __future__ import annotations
@@ -32,6 +34,7 @@ from common.one_off import ONE_OFF_LABEL
 from manager.state.lookup import stack_name_of
 from manager.state.overlay_view import committed_view
 from manager.state.scoped_view import StackOwnership, is_shared_across_stacks
+from manager.state.services.taken_names import is_name_free_on_network
 from manager.state.tasks.specs import is_same_task_template
 from manager.store.base import StoreView
 from manager.store.indices import generated_name_prefix, numbered_name_key, numbered_name_keys
@@ -56,10 +59,11 @@ def assign_name_scopes(
     rule = _NameRule(view, spec, old, identity, origin)
     is_user = identity.role == DEPLOY
     changed = rule.apply(confined=is_user or spec.confined)
+    changed = replace(changed, from_commit=identity.is_repository if is_user else spec.confined and spec.from_commit)
     if not is_user and (origin is SpecOrigin.FILES or is_same_task_template(changed.task_template, old.task_template)):
         return changed
 
-    unchanged = rule.apply(confined=old.confined)
+    unchanged = replace(rule.apply(confined=old.confined), from_commit=old.from_commit)
     return unchanged if is_same_task_template(unchanged.task_template, old.task_template) else changed
 
 
@@ -133,6 +137,8 @@ class _NameRule:
         stored = _read_scopes(self._old, network_id).get(name.lower())
         if is_admin and self._origin is SpecOrigin.FILES:
             return PUBLISHED_SCOPE
+        if self._is_free_name_of_commit(network_id, name):
+            return PUBLISHED_SCOPE
         if self._is_own_name(name):
             return stored if stored == UNLESS_TAKEN_SCOPE else PUBLISHED_SCOPE  # no other stack can take it
         if stored:
@@ -140,6 +146,11 @@ class _NameRule:
         if self._origin is SpecOrigin.DEPLOYED or (is_admin and self._origin is SpecOrigin.REQUEST):
             return submitted
         return self._find_scope_in_stack(network_id, name) or (submitted if is_admin else PRIVATE_SCOPE)
+
+    def _is_free_name_of_commit(self, network_id: str, name: str) -> bool:
+        if not self._identity.is_repository or self._origin is not SpecOrigin.FILES:
+            return False
+        return is_name_free_on_network(self._view, self._spec.labels.get(STACK_LABEL, ""), name, network_id)
 
     def _is_own_name(self, name: str) -> bool:
         name = _SERVICE_NAME_ACTION.sub(lambda _: f"{self._spec.name}{{{{", name)
@@ -172,7 +183,7 @@ def hide_aliases(
 def list_private_aliases(spec: ServiceSpec, attachment: NetworkAttachmentConfig) -> list[str]:
     """Return the aliases that only the service's own stack resolves. A confined spec does not store its compose name among them."""
     names = [*attachment.stack_aliases]
-    if spec.confined and ONE_OFF_LABEL not in spec.labels:
+    if spec.confined and ONE_OFF_LABEL not in spec.labels and not attachment.omits_service_name:
         names.append(compose_service_key(spec.name, spec.labels))
     return [name for name in dict.fromkeys(names) if name != spec.name and name not in attachment.aliases]
 
@@ -214,7 +225,9 @@ def without_name_scopes(spec: ServiceSpec) -> ServiceSpec:
     for attachment in spec.task_template.networks:
         names = sorted({*attachment.aliases, *list_private_aliases(spec, attachment)})
         networks.append(replace(attachment, aliases=names, stack_aliases=[], hostname_scope=""))
-    return replace(spec, confined=False, task_template=replace(spec.task_template, networks=networks))
+    return replace(
+        spec, confined=False, from_commit=False, task_template=replace(spec.task_template, networks=networks)
+    )
 
 
 def is_hostname_published(view: StoreView, service: Service, template: TaskSpec, network_id: str, name: str) -> bool:

@@ -53,7 +53,15 @@ def with_stable_version(view: StoreView, before: Service, after: Service) -> Ser
     keeps_target = before.canary_state is not None and before.previous_spec is not None
     after = replace(after, previous_spec=before.previous_spec if keeps_target else before.spec)
     approved_version = _find_approved_version(view, before) if after.spec.canary else None
-    return _with_fallback(view, before, with_canary_state(view, before, after, approved_version))
+    after = _with_fallback(view, before, with_canary_state(view, before, after, approved_version))
+    return _with_scaled_target(before, after) if keeps_target else after
+
+
+def _with_scaled_target(before: Service, after: Service) -> Service:
+    """A canary can wait for days. A count that changes meanwhile, without a new version, outlasts its rejection."""
+    if after.previous_spec is None or after.spec_version != before.spec_version or after.spec.mode == before.spec.mode:
+        return after
+    return replace(after, previous_spec=replace(after.previous_spec, mode=after.spec.mode))
 
 
 def with_direct_update(before: Service, after: Service) -> Service:
@@ -120,10 +128,15 @@ def is_unproven(service: Service) -> bool:
 
 
 def rollback_spec(service: Service) -> ServiceSpec | None:
-    """Return the spec that a rollback restores. During a canary update, it keeps the current replica count."""
-    if service.canary_state is None or service.previous_spec is None:
-        return service.previous_spec
-    return replace(service.previous_spec, mode=service.spec.mode)
+    """Return the spec that a rollback restores. A canary's keeps the count, unless that came with the rejected deploy."""
+    target = service.previous_spec
+    if service.canary_state is None or target is None:
+        return target
+    is_autoscaled = service.spec.autoscale or target.autoscale
+    can_undo_count = runtime_policy(service.spec.labels).keeps_direct_changes and not is_autoscaled
+    if can_undo_count and service.canary_state.records_scaling:
+        return target  # later scaling has changed it too
+    return replace(target, mode=service.spec.mode)
 
 
 def has_working_task_of(view: StoreView, service: Service, spec: ServiceSpec) -> bool:

@@ -119,6 +119,8 @@ def slow_start_deadline(view: StoreView, service: Service, task: Task) -> dateti
 
 def _is_exit_retried(view: StoreView, service: Service, task: Task, started_at: datetime | None) -> bool:
     """Return whether the update tries another task instead of counting this task's exit as a failure."""
+    if task.status.reason == Reason.PREDECESSOR_FILLS_DISK:
+        return True  # the updater stops that task before the next attempt
     if not service_policy(service).tracks_stable_version or service.canary_state:
         return False
     if task.status.state is TaskState.REJECTED or not may_restart(service, task):

@@ -4,8 +4,8 @@ The result is stored in the revision by manager/loops/stacks/deployments.py, and
 separate question, for manager/findings/verdict.py.
 
     DEPLOYING ──▶ STABLE or COMPLETED     it has worked for its monitor period, or has exited successfully
-              ──▶ FAILED                  it can still become STABLE or COMPLETED, until a later revision replaces it
-              ──▶ ROLLED_BACK             it runs its last stable version again
+              ──▶ FAILED                  it can still become STABLE or COMPLETED, until a revision or a direct update replaces it
+              ──▶ ROLLED_BACK             a rollback has restored its last stable version
               ──▶ SUPERSEDED              it was changed or removed before it had a result
 """
 
@@ -108,7 +108,7 @@ def advance_progress(view: StoreView, progress: ServiceProgress, *, is_current: 
     if service is None or service.pending_delete:
         return _superseded(progress, "the service was removed")
 
-    if progress.state in (DEPLOYING, FAILED) and progress.spec_version != service.spec_version.index:
+    if awaits_result(progress) and progress.spec_version != service.spec_version.index:
         progress = _follow_version_change(service, progress)
     if progress.state == STABLE and _has_completed_late(view, service, progress):
         return replace(progress, state=COMPLETED, stable_version=0)
@@ -121,6 +121,11 @@ def advance_progress(view: StoreView, progress: ServiceProgress, *, is_current: 
     if progress.state == DEPLOYING and (current.state in (health.FAILING, health.FAILED) or current.dependency_failed):
         return replace(progress, state=FAILED, error=current.reason[:MAX_ERROR_LENGTH])
     return progress
+
+
+def awaits_result(progress: ServiceProgress) -> bool:
+    """Return whether the service's condition is still the deploy's doing."""
+    return progress.state == DEPLOYING or (progress.state == FAILED and not progress.was_fixed)
 
 
 def _is_scaling_down(view: StoreView, service: Service, progress: ServiceProgress) -> bool:
@@ -146,6 +151,8 @@ def is_unfinished(service: Service, progress: ServiceProgress) -> bool:
     version = service.spec_version.index
     if version == progress.spec_version:
         return progress.state in (DEPLOYING, FAILED)
+    if progress.state == FAILED and not progress.was_fixed:
+        return True
     return version != progress.stable_version and progress.state != COMPLETED and not has_job_mode(service)
 
 
@@ -198,8 +205,10 @@ def _follow_version_change(service: Service, progress: ServiceProgress) -> Servi
     """Handle a new version that no revision has deployed: a rollback, a forced restart or a direct update."""
     version = service.spec_version.index
     update = service.update_status
-    if version == progress.stable_version or (update and update.state.startswith("rollback")):
+    if update and update.state.startswith("rollback"):
         return with_rollback(service, progress)
+    if version == progress.stable_version and progress.state == FAILED:
+        return progress  # a return to the stable version does not make this one succeed
     deployed = service.past_templates.get(progress.spec_version)
     if deployed and is_same_task_template(_definition_of(deployed), _definition_of(service.spec.task_template)):
         return replace(progress, spec_version=version)
@@ -220,8 +229,10 @@ def _reached(service: Service, progress: ServiceProgress, current: health.Servic
         progress = replace(progress, stable_version=version)
 
     is_failure_hidden = progress.state == FAILED and not current.desired and not has_job_mode(service)  # scaled to zero
-    if version != progress.spec_version or is_failure_hidden:
+    if is_failure_hidden:
         return progress
+    if version != progress.spec_version:
+        return replace(progress, was_fixed=progress.state == FAILED)
     has_exited = current.done and not current.running
     return replace(progress, state=COMPLETED if has_exited else STABLE, error="")
 

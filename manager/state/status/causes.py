@@ -13,6 +13,7 @@ class CauseKind(StrEnum):
     AWAITS_APPROVAL = "awaits_approval"
     UPDATE_PAUSED = "update_paused"
     TASKS_FAILING = "tasks_failing"
+    STAYS_DOWN = "stays_down"
 
 
 class Cause(NamedTuple):

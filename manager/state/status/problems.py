@@ -6,6 +6,7 @@ manager/findings/verdict.py adds the problems of routes, DNS records and certifi
 from __future__ import annotations
 
 from contextlib import suppress
+from datetime import timedelta
 from itertools import islice
 from typing import NamedTuple
 
@@ -14,6 +15,7 @@ from common.model import Service, Task, TaskState
 from common.model.task import UNIX_SOCKET_PORT, ClosedPorts
 from common.protocol.checkup import ERROR, WARNING
 from common.reasons import Reason
+from common.specs.single_node import referenced_service
 from common.text.image_reference import parse_reference
 from common.text.listening_ports import format_ports
 from common.web.service_routes import explicit_web_routes
@@ -25,6 +27,7 @@ from manager.state.status.causes import Cause, CauseKind
 from manager.state.status.recent_restarts import RecentRestarts
 from manager.state.tasks.canary import awaits_approval, is_update_paused
 from manager.state.tasks.runs import last_run_error
+from manager.state.tasks.sidecars import list_live_tasks, list_sharers
 from manager.state.tasks.slots import FAILURE_STATES, has_job_mode, restart_policy, should_task_run
 from manager.state.tasks.task_counts import permanently_finished_tasks, tasks_in_phase
 from manager.store.base import StoreView
@@ -34,6 +37,7 @@ FILES = "files"
 RELOAD = "reload"
 _STAYS_DOWN = "it has no restart policy, so it stays down"
 _MAX_SAMPLED_TASKS = 10  # tasks of one version listen on the same ports, so a sample suffices
+_SIDECAR_START_TIME = timedelta(seconds=15)  # exceeds the longest interval between a node's port checks
 
 
 class ServiceProblem(NamedTuple):
@@ -125,6 +129,22 @@ def _with_task_remedy(problem: ServiceProblem, service: Service, health: Service
     return problem._replace(remedy=remedy, cause=Cause(CauseKind.TASKS_FAILING))
 
 
+def with_restart_remedy(
+    view: StoreView, problem: ServiceProblem, service: Service, health: ServiceHealth
+) -> ServiceProblem:
+    """Advise a restart policy if the service stays down without one. With one, a migration would never complete."""
+    if problem.cause != Cause(CauseKind.TASKS_FAILING):
+        return problem
+    if not _lacks_restart_policy(service, health) or runs_to_completion(view, service):
+        return problem
+
+    name = service.spec.name
+    remedy = (
+        f"check `shoal service logs {name}` and run `shoal start {name}`; to keep it running, set `restart: always`"
+    )
+    return problem._replace(remedy=remedy, cause=Cause(CauseKind.STAYS_DOWN))
+
+
 def _suggest_remedy_outside_service(service: Service, health: ServiceHealth) -> str:
     name = service.spec.name
     if health.dependency_failed:
@@ -182,9 +202,23 @@ def find_reload_problem(view: StoreView, service: Service) -> ServiceProblem | N
 
 def find_closed_ports(view: StoreView, service: Service) -> ClosedPorts:
     """Return the ports that are closed in all healthy tasks of the current version."""
+    if _has_starting_sidecar(view, service):
+        return ClosedPorts()
     tasks = islice(tasks_in_phase(view, service, "running"), _MAX_SAMPLED_TASKS)
     reports = [task.status.closed_ports or ClosedPorts() for task in tasks]
     return min(reports, key=lambda report: len(report.ports), default=ClosedPorts())
+
+
+def _has_starting_sidecar(view: StoreView, owner: Service) -> bool:
+    """Return whether a service in the owner's network may be about to open a port, or has done so since the node's last check."""
+    for sharer in list_sharers(view, owner):
+        container = sharer.spec.task_template.container_spec
+        if container is None or referenced_service(container.network_mode) != owner.spec.name:
+            continue
+        for task in islice(list_live_tasks(view, sharer), _MAX_SAMPLED_TASKS):
+            if task.status.up_since is None or view.now - task.status.up_since < _SIDECAR_START_TIME:
+                return True
+    return False
 
 
 def find_unopened_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:

@@ -49,7 +49,12 @@ def _start_canary(view: StoreView, before: Service, after: Service, old_version:
     if before.canary_state:
         unapproved.update(before.canary_state.superseded_versions)
     live = {task.spec_version.index for tasks in slots.values() for task in tasks}
-    return CanaryState(previous_spec_version=old_version, since=view.now, superseded_versions=sorted(unapproved & live))
+    return CanaryState(
+        previous_spec_version=old_version,
+        since=view.now,
+        superseded_versions=sorted(unapproved & live),
+        records_scaling=before.canary_state is None or before.canary_state.records_scaling,
+    )
 
 
 def has_no_task_to_spare(view: StoreView, service: Service) -> bool:

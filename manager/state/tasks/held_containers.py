@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from common.model import Service, Task
-from manager.state.tasks.slots import desired_replicas, has_desired_version, should_task_run
+from manager.state.tasks.slots import desired_replicas, has_desired_version, should_task_run, slot_order
 from manager.state.tasks.specs import is_replaced_version, task_spec
 from manager.store.base import PutObject, StoreView
 from manager.store.indices import is_stopped_by_user, slot_key
@@ -20,7 +20,7 @@ def is_container_held(view: StoreView, task: Task) -> bool:
     if service is None or not (service.stopped or has_desired_version(service, task)):
         return False
     others = (other for other in view.find(Task, "slot", slot_key(task)) if other.id != task.id)
-    return not any(should_task_run(other) or other.created_at > task.created_at for other in others)
+    return not any(should_task_run(other) or slot_order(other) > slot_order(task) for other in others)
 
 
 def find_held_containers(view: StoreView, service: Service) -> list[Task]:

@@ -180,10 +180,18 @@ def is_task_stopped(view: StoreView, task: Task) -> bool:
     )
 
 
+def slot_order(task: Task) -> tuple[datetime, bool]:
+    """Return the sort key of a slot's history, whose last task shows whether the slot is finished.
+
+    Tasks are in order of creation. One that outlasted later tasks, such as those of a failed start-first update, comes after them.
+    """
+    return task.ordered_after or task.created_at, task.ordered_after is not None
+
+
 def group_by_slot(tasks: Iterable[Task]) -> dict[str, list[Task]]:
-    """Group tasks by slot key, oldest first."""
+    """Group tasks by slot key, in `slot_order`."""
     slots: dict[str, list[Task]] = defaultdict(list)
-    for task in sorted(tasks, key=lambda task: task.created_at):
+    for task in sorted(tasks, key=slot_order):
         slots[slot_key(task)].append(task)
     return slots
 

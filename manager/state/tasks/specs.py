@@ -1,6 +1,6 @@
 """Versions a service's task template, and looks up the spec of a task by its version.
 
-This module owns `Service.spec_version`, `past_templates`, `past_ports`, `past_endpoints` and `forced_out_versions`.
+This module owns `Service.spec_version`, `highest_version`, `past_templates`, `past_ports`, `past_endpoints` and `forced_out_versions`.
 The API and the dispatcher fill in the rest of a task.
 """
 
@@ -243,7 +243,10 @@ def without_mutable_fields(spec: TaskSpec) -> TaskSpec:
     """
     container = spec.container_spec or ContainerSpec()
     container = replace(container, mounts=[*map(_without_creation_options, container.mounts)])
-    networks = [replace(each, aliases=[], stack_aliases=[], hostname_scope="") for each in spec.networks]
+    networks = [
+        replace(each, aliases=[], stack_aliases=[], hostname_scope="", omits_service_name=False)
+        for each in spec.networks
+    ]
     return replace(spec, restart_policy=None, container_spec=container, networks=networks)
 
 
@@ -330,6 +333,10 @@ def _templates_by_version(service: Service) -> dict[int, TaskSpec]:
     return {**service.past_templates, service.spec_version.index: service.spec.task_template}
 
 
+def _find_highest_version(service: Service) -> int:
+    return max(service.highest_version, *_templates_by_version(service))
+
+
 def _switch_version(service: Service, version: int, forced_out: list[int]) -> Service:
     """Return `service` with `version` as the current one, and with the records of all others."""
     past = _templates_by_version(service)
@@ -337,6 +344,7 @@ def _switch_version(service: Service, version: int, forced_out: list[int]) -> Se
     return replace(
         service,
         spec_version=Version(index=version),
+        highest_version=max(version, _find_highest_version(service)),
         past_templates=past,
         past_ports={index: ports for index, ports in _record_target_ports(service).items() if index in past},
         past_endpoints={index: endpoint for index, endpoint in _record_endpoint(service).items() if index in past},
@@ -348,7 +356,7 @@ def _switch_version(service: Service, version: int, forced_out: list[int]) -> Se
 def force_new_version(service: Service) -> Service:
     """Return `service` with the same spec under a new version, so that all tasks are replaced."""
     versions = sorted(_templates_by_version(service))
-    return _switch_version(service, max(versions) + 1, forced_out=versions)
+    return _switch_version(service, _find_highest_version(service) + 1, forced_out=versions)
 
 
 def apply_spec_to_new_tasks(service: Service, spec: ServiceSpec) -> Service:
@@ -404,7 +412,7 @@ def apply_service_spec(
         return _with_spec(service, spec)
 
     templates = _templates_by_version(service)
-    version = max(templates) + 1
+    version = _find_highest_version(service) + 1
     if restored_version is not None and restored_version in templates:
         version = restored_version
     elif same_ports:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
 
 import msgspec
@@ -16,6 +15,7 @@ from manager.state.tasks.slots import (
     has_job_mode,
     may_restart,
     restart_policy,
+    slot_order,
     stable_spec_version,
     total_completions,
     uses_compose_restart_delay,
@@ -54,11 +54,14 @@ def count_service_tasks(view: StoreView, service: Service) -> TaskCounts:
     """Count the service's tasks, excluding those on silent nodes."""
     total, job, (current, *past) = total_completions(service.spec.mode), has_job_mode(service), _generations(service)
     total = 0 if service.stopped or awaits_first_run(service) else total
-    lost = Counter(key for task in find_silent_tasks(view, service) for key in task_phase_index_keys(task))
+    lost = [key for task in find_silent_tasks(view, service) for key in task_phase_index_keys(task)]
 
     def count(phase: str, *generations: int) -> int:
-        keys = [f"{service.id}.{generation}.{phase}" for generation in generations]
-        return sum(view.size(Task, "phase", key) - lost[key] for key in keys)
+        size = 0
+        for generation in generations:
+            key = f"{service.id}.{generation}.{phase}"
+            size += view.size(Task, "phase", key) - lost.count(key)
+        return size
 
     pending, starting, healthy, unhealthy = (
         count(phase, current, *past) for phase in ("pending", "starting", "running", "unhealthy")
@@ -119,7 +122,7 @@ def follows_early_completion(task: Task) -> bool:
 
 
 def _is_newest_in_slot(view: StoreView, task: Task) -> bool:
-    return all(other.created_at <= task.created_at for other in view.find(Task, "slot", slot_key(task)))
+    return all(slot_order(other) <= slot_order(task) for other in view.find(Task, "slot", slot_key(task)))
 
 
 def _generations(service: Service) -> list[int]:

@@ -13,6 +13,7 @@ A soft link joins services of one stack that work better on one node. It is a pr
   serves them all. A service that sends its logs to such a port is linked too, if it has one task.
 - SOCKET: the stack has a watcher, which is a service that mounts Docker's socket and has no constraints. The socket lists only the
   containers of its own node, so it links all services that the file does not spread over nodes.
+- MONITOR: both have one task and no constraints, and mount `/`, `/proc` or `/var/run`. Their data should describe the same host.
 
 Global services and those that are being removed have no links. A service that does not retain data has only those of the volumes
 that pin it. Groups are never stored, so they follow their data through moves and failovers.
@@ -29,7 +30,7 @@ from common.compose.names import STACK_LABEL
 from common.model import Network, Service, Task, VolumePlacement
 from common.model.shared import Mount
 from common.one_off import ONE_OFF_LABEL
-from common.specs.bind_mounts import paths_overlap
+from common.specs.bind_mounts import monitors_host, paths_overlap
 from common.specs.log_address import find_loopback_log_port
 from common.specs.volume_names import SLOT_TEMPLATE
 from manager.state.tasks.sidecars import is_in_sidecar_group, is_one_off_command, list_neighbors
@@ -57,6 +58,7 @@ class Link(Enum):
     NAMESPACE = auto()
     LOOPBACK = auto()
     SOCKET = auto()
+    MONITOR = auto()
 
 
 SERVICE_LINKS = (Link.VOLUME, Link.HOST_PATH, Link.NAMESPACE)  # the hard links that apply to all tasks of a service
@@ -215,6 +217,8 @@ def _soft_link_members(view: StoreView, link: Link, stack: str) -> dict[str, Ser
         members = _loopback_members(view, stack)
     elif link is Link.SOCKET and find_socket_watchers(view, stack):
         members = sorted(filter(_can_follow_socket, view.find(Service, "stack", stack)), key=_service_name)
+    elif link is Link.MONITOR:
+        members = sorted(filter(is_host_monitor, view.find(Service, "host_monitor", stack)), key=_service_name)
     else:
         members = []
     return {service.id: service for service in members}
@@ -252,6 +256,12 @@ def find_socket_watchers(view: StoreView, stack: str) -> list[Service]:
 def has_socket_link(view: StoreView, service: Service) -> bool:
     watchers = find_socket_watchers(view, service.spec.labels.get(STACK_LABEL, ""))
     return bool(watchers) and _can_follow_socket(service)
+
+
+def is_host_monitor(service: Service) -> bool:
+    """Return whether the service has a MONITOR link."""
+    has_one_task = desired_replicas(service.spec.mode) == 1
+    return has_one_task and monitors_host(service.spec.task_template) and _is_watcher(service)
 
 
 def has_constraints(service: Service) -> bool:

@@ -1,4 +1,4 @@
-"""Finds the volumes that a node's Docker has, as on a former swarm. Only admins may learn what else runs on a host."""
+"""Finds the volumes that a node's Docker has, as on a former swarm. Only admins and commits may learn what else runs on a host."""
 
 from __future__ import annotations
 
@@ -31,7 +31,8 @@ def describe_docker_volume_nodes(view: StoreView, name: str) -> str:
 
 def _list_docker_volumes(view: StoreView, spec: ServiceSpec) -> list[str]:
     container = spec.task_template.container_spec
-    if container is None or caller.current_caller().role != caller.ADMIN:
+    identity = caller.current_caller()
+    if container is None or not (identity.role == caller.ADMIN or identity.is_repository):
         return []
     names = dict.fromkeys(mount.source for mount in container.mounts if _is_stored_by_engine(mount))
     return [name for name in names if view.size(Node, "docker_volume", name)]

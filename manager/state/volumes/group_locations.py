@@ -13,6 +13,7 @@ from manager.state.volumes.slot_pins import (
     current_slot_pins,
     describe_pinned_data,
     find_path_pins,
+    has_task_started,
     mounted_local_paths,
 )
 from manager.state.volumes.volumes import (
@@ -41,7 +42,33 @@ def find_socket_group_node(view: StoreView, group: ColocationGroup, assigned: Ma
 
     `assigned` maps service IDs to the nodes that were chosen for them earlier in this scheduling pass.
     """
-    for node_id in _candidate_nodes(view, group, assigned):
+    return _first_schedulable_node(view, _candidate_nodes(view, group, assigned))
+
+
+def find_monitor_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> str:
+    """Return the ID of the schedulable node for the group's first member, which is a host monitor, or "" if any will do.
+
+    Its own last node comes first, because its history would otherwise mix two hosts.
+    """
+    own, *others = group.services
+    candidates = [
+        *_last_started_nodes(view, [own]),
+        *_busiest_nodes(view, others, assigned),
+        *sorted(find_data_nodes(view, group.services)),
+        *_last_started_nodes(view, others),
+    ]
+    return _first_schedulable_node(view, candidates)
+
+
+def _last_started_nodes(view: StoreView, services: Iterable[Service]) -> Iterator[str]:
+    for service in services:
+        started = filter(has_task_started, view.find(Task, "service", service.id))
+        if last := max(started, key=lambda task: task.created_at, default=None):
+            yield last.node_id
+
+
+def _first_schedulable_node(view: StoreView, node_ids: Iterable[str]) -> str:
+    for node_id in node_ids:
         node = view.get(Node, node_id)
         if node and node.status.is_reachable and node.spec.availability == "active":
             return node_id
@@ -81,12 +108,14 @@ def _busiest_nodes(view: StoreView, services: list[Service], assigned: Mapping[s
 
 def _data_nodes(view: StoreView, service: Service) -> Iterator[str]:
     template = service.spec.task_template
-    if template.placement and template.placement.pinned:
-        yield template.placement.pinned.node_id
+    pins = current_slot_pins(view, service)
+    project_pin = template.placement.pinned if template.placement else None
+    if project_pin and not (project_pin.optional and pins):
+        yield project_pin.node_id
     yield from (pin.node_id for pin in find_path_pins(view, mounted_local_paths(view, template)))
 
     volumes = placed_volume_names(service)
-    for pin in current_slot_pins(view, service):
+    for pin in pins:
         is_held_by_port = pin.has_ports and not volumes  # otherwise the port follows the volumes
         if is_held_by_port or describe_pinned_data(view, pin, template):
             yield pin.node_id

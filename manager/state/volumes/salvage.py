@@ -39,7 +39,7 @@ from manager.store.base import StoreView
 
 _INHERITED_FIELDS = (
     "image", "command", "args", "dir", "user", "groups", "tty", "open_stdin", "read_only", "secrets", "configs", "init",
-    "ulimits", "capability_drop", "domainname", "shm_size",
+    "ulimits", "capability_drop", "domainname", "shm_size", "umask",
 )  # fmt: skip
 _SERVICE_NAME_TEMPLATE = re.compile(r"\{\{\s*\.Service\.Name\s*\}\}")
 

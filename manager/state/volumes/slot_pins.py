@@ -29,8 +29,6 @@ from common.model import (
 )
 from common.model.shared import Mount
 from common.model.slot_pin import (
-    PATH_EMPTY,
-    PATH_MISSING,
     PATH_NON_EMPTY,
     AnonymousVolume,
     VolumeLocation,
@@ -364,23 +362,31 @@ def _with_task_usage(view: StoreView, pin: SlotPin, service: Service, task: Task
     shared = {path for other in neighbors for path in other.imported_paths}.intersection(mounted_host_paths(template))
     imported = sorted({*pin.imported_paths, *shared})
     read_only = {path: pin.read_only_paths.get(path, "") for path in read_only_local_paths(view, template)}
-    holders = {path: ids for path in paths if (ids := _find_possible_holders(view, pin, path))}
+    holders = {
+        path: ids for path in (*paths, *read_only) if (ids := _find_possible_holders(view, pin, path)) is not None
+    }
     pin = replace(pin, host_paths=paths, possible_holders=holders, imported_paths=imported, read_only_paths=read_only)
     return replace(pin, writer_image=image, has_ports=has_ports)
 
 
-def _find_possible_holders(view: StoreView, pin: SlotPin, path: str) -> list[str]:
-    """Read the reports only when the slot first uses the path, because the task then fills it."""
-    if path in pin.host_paths:
-        return pin.possible_holders.get(path, [])
+def _find_possible_holders(view: StoreView, pin: SlotPin, path: str) -> list[str] | None:
+    """Return the path's entry in `possible_holders`, if any. Only its node's first report counts, because the task then fills it."""
+    recorded = pin.possible_holders.get(path)
+    is_known_path = path in pin.host_paths or path in pin.read_only_paths
+    if is_known_path and recorded != []:
+        return recorded
+
     own = view.get(Node, pin.node_id)
-    if own is None or own.description.host_paths.get(path) not in (PATH_MISSING, PATH_EMPTY):
+    own_state = own.description.host_paths.get(path) if own else None
+    if own_state is None:
         return []
+    if own_state == PATH_NON_EMPTY:
+        return None
 
     states = {node.id: node.description.host_paths.get(path) for node in view.all(Node)}
     with_content = sorted(id for id, state in states.items() if state == PATH_NON_EMPTY)
     unchecked = sorted(id for id, state in states.items() if state is None)
-    return [*with_content, *unchecked][:_MAX_POSSIBLE_HOLDERS]
+    return [*with_content, *unchecked][:_MAX_POSSIBLE_HOLDERS] or None
 
 
 def _path_states(pin: SlotPin, node: Node) -> dict[str, str]:

@@ -58,6 +58,11 @@ def has_current_replica(placement: VolumePlacement, node_id: str) -> bool:
     return state is not None and state.taken_at != EPOCH and state.epoch == placement.epoch
 
 
+def list_current_replicas(placement: VolumePlacement) -> list[str]:
+    """Return the IDs of the nodes whose replicas count toward the volume's `copies`."""
+    return [id for id in placement.replicas if has_current_replica(placement, id)]
+
+
 def find_replica_states(view: StoreView, placement: VolumePlacement) -> dict[str, VolumeState]:
     """Return the states of the complete replicas that can replace the primary, by node ID. Other lineages are excluded."""
     return {

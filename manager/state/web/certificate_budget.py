@@ -1,4 +1,4 @@
-"""Divides the CA's weekly limit per registered domain between production and previews.
+"""Divides the CA's weekly limit per registered domain between production, previews and listed hostnames.
 
 A preview's certificate takes a share of the budget before each order, by storing `ordered_at`. Its record is kept for a week from
 then, so the count survives the removal of previews and groups, and leader changes. A retry reuses the certificate's share.
@@ -12,25 +12,23 @@ from typing import NamedTuple
 
 from common.model import EPOCH, Service, WebCertificate
 from common.model.preview import DEFAULT_MAX_CERTIFICATES
+from common.model.web import LETS_ENCRYPT
+from common.web.service_routes import registered_domain
 from manager.state.previews.previews import find_preview_group
 from manager.state.stack_policy import owner_policy
-from manager.state.web.web_certificates import is_from_previous_ca
+from manager.state.web.web_certificates import get_web_config, is_from_previous_ca, list_declared_certificates
 from manager.store.base import StoreView
 
 WEEK = timedelta(days=7)
 MAX_CERTIFICATES_PER_WEEK = 45  # per domain; Let's Encrypt allows 50, excluding renewals
 MAX_PREVIEW_ORDERS = DEFAULT_MAX_CERTIFICATES  # for all groups together, on a domain that production shares
-PRODUCTION_RESERVE = 10  # previews never take the last ones, even if production has used more than its share
+# Previews and listed hostnames never take the last certificates, even if production has used more than its share.
+PRODUCTION_RESERVE = 10
 
 
 class BudgetWait(NamedTuple):
     until: datetime
     reason: str
-
-
-def registered_domain(name: str) -> str:
-    """Approximate the registered domain, the unit of CA rate limits. The result is too short under suffixes like co.uk."""
-    return ".".join(name.split(".")[-2:])
 
 
 def list_issuance_times(certificates: Iterable[WebCertificate]) -> list[datetime]:
@@ -39,7 +37,7 @@ def list_issuance_times(certificates: Iterable[WebCertificate]) -> list[datetime
 
 
 def list_domain_certificates(view: StoreView, domain: str) -> list[WebCertificate]:
-    return [each for each in view.all(WebCertificate) if registered_domain(each.spec.name) == domain]
+    return [each for each in list_declared_certificates(view) if registered_domain(each.spec.name) == domain]
 
 
 def next_time_within_limit(times: Iterable[datetime], limit: int, now: datetime) -> datetime:
@@ -49,7 +47,9 @@ def next_time_within_limit(times: Iterable[datetime], limit: int, now: datetime)
 
 
 def find_budget_wait(view: StoreView, certificate: WebCertificate) -> BudgetWait | None:
-    """Return why and until when a preview's certificate cannot be ordered, or None."""
+    """Return why and until when the certificate of a preview or a listed hostname cannot be ordered, or None."""
+    if certificate.listing:
+        return _find_listed_wait(view, certificate)
     if not certificate.preview_group:
         return None
     if _is_group_wildcard(view, certificate) and certificate.chain:
@@ -57,6 +57,21 @@ def find_budget_wait(view: StoreView, certificate: WebCertificate) -> BudgetWait
 
     waits = (*_group_waits(view, certificate), *_domain_waits(view, certificate))
     return max((wait for wait in waits if wait.until > view.now), default=None)
+
+
+def _find_listed_wait(view: StoreView, certificate: WebCertificate) -> BudgetWait | None:
+    is_renewal = certificate.chain and not is_from_previous_ca(view, certificate)
+    if is_renewal or certificate.order or get_web_config(view).directory_url != LETS_ENCRYPT:
+        return None
+
+    domain = registered_domain(certificate.spec.name)
+    issued = (
+        each for each in view.find(WebCertificate, "issued_domain", domain) if not is_from_previous_ca(view, each)
+    )
+    times = [each.listing.first_issued_at if each.listing else each.not_before for each in issued]
+    limit = MAX_CERTIFICATES_PER_WEEK - PRODUCTION_RESERVE
+    wait = _wait_for_limit(view, times, limit, f"{domain} has reached the CA's weekly limit")
+    return wait if wait.until > view.now else None
 
 
 def _is_group_wildcard(view: StoreView, certificate: WebCertificate) -> bool:
@@ -75,7 +90,9 @@ def _group_waits(view: StoreView, certificate: WebCertificate) -> Iterator[Budge
         yield BudgetWait(view.now + WEEK, f"preview group {name} allows no certificate orders")
         return
 
-    others = (each for each in view.all(WebCertificate) if each.preview_group == name and each.id != certificate.id)
+    others = (
+        each for each in list_declared_certificates(view) if each.preview_group == name and each.id != certificate.id
+    )
     times = [each.ordered_at for each in others if not _is_group_wildcard(view, each)]
     yield _wait_for_limit(view, times, limit, f"preview group {name} has reached its limit of {limit} per week")
 

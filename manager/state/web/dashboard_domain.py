@@ -23,7 +23,8 @@ def find_dashboard_certificate(view: StoreView) -> WebCertificate | None:
     domain = get_dashboard_domain(view)
     if domain is None:
         return None
-    return next((each for each in view.all(WebCertificate) if each.dashboard_domain_id == domain.id), None)
+    certificates = view.find(WebCertificate, "hostname", domain.hostname)
+    return next((each for each in certificates if each.dashboard_domain_id == domain.id), None)
 
 
 def list_proxy_ports(view: StoreView) -> list[int]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from common.model import Cluster, Service, WebCertificate, WebConfig
 from common.web.service_routes import covers_hostname
 from manager.state.references import find_references
@@ -14,9 +16,14 @@ def get_web_config(view: StoreView) -> WebConfig:
     return next((cluster.web for cluster in view.all(Cluster)), WebConfig())
 
 
+def list_declared_certificates(view: StoreView) -> Sequence[WebCertificate]:
+    """Return all certificates except those of listed hostnames, of which there can be thousands."""
+    return view.find(WebCertificate, "origin", "declared")
+
+
 def list_route_certificates(view: StoreView) -> list[WebCertificate]:
-    """Return the certificates that routes can use, which excludes the dashboard's."""
-    return [certificate for certificate in view.all(WebCertificate) if not certificate.dashboard_domain_id]
+    """Return the certificates that declared routes can use, which excludes the dashboard's."""
+    return [certificate for certificate in list_declared_certificates(view) if not certificate.dashboard_domain_id]
 
 
 def hostnames_needing_certificates(view: StoreView) -> list[str]:
@@ -32,7 +39,9 @@ def is_certificate_referenced(view: StoreView, certificate: WebCertificate) -> b
 
 
 def names_in_use(view: StoreView, certificate: WebCertificate) -> list[str]:
-    """Return the certificate's names that current routes or the dashboard need. Only these are renewed and monitored."""
+    """Return the certificate's names that current routes, lists or the dashboard need. Only these are renewed and monitored."""
+    if certificate.listing:
+        return [] if certificate.listing.unused_since else certificate.spec.names
     if certificate.dashboard_domain_id:
         domain = get_dashboard_domain(view)
         return [domain.hostname] if domain and domain.id == certificate.dashboard_domain_id else []

@@ -86,6 +86,14 @@ def test_cluster_audit_events_name_user_and_changed_fields(shoald: Daemon) -> No
     assert "root POST /services/create" in result.stdout.splitlines()
 
 
+def test_accesses_are_recorded_without_swarm_init(shoald: Daemon) -> None:
+    shoald.docker("run", "-d", "--name", "entered", "busybox", "sleep", "1000")
+    shoald.docker("exec", "entered", "true")
+    shoald.docker("rm", "-f", "entered")
+    events_args = ("events", "--audit", "--since", "1h", "--until", "0s")
+    until(lambda: "exec container entered (true)" in shoald.shoal(*events_args).stdout, "the exec is recorded")
+
+
 def test_registry_pushes_are_audited(shoald: Daemon, audit_log: Path) -> None:
     shoald.docker("tag", "busybox", "localhost:5000/app:1")
     shoald.docker("push", "localhost:5000/app:1")

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common.api import unauthenticated
+from common.api import anonymous_connection, unauthenticated
 from common.errors import Conflict, Forbidden, InvalidArgument, ShoalError, TooLarge, Unauthorized, Unavailable
 from common.identity import NodeIdentity, requests
 from common.identity.certificate import Certificate
@@ -186,7 +186,8 @@ async def test_unauthenticated_connections_time_out(server: Manager, monkeypatch
     node = NodeTlsContexts(await server.join())
     # The authenticated connection must complete its handshake within this timeout, even on a busy machine.
     timeout = 0.5 * load_factor()
-    monkeypatch.setattr(unauthenticated, "UNAUTHENTICATED_TIMEOUT", timeout)
+    monkeypatch.setattr(anonymous_connection, "UNAUTHENTICATED_TIMEOUT", timeout)
+    monkeypatch.setattr(unauthenticated, "BODY_TIMEOUT", timeout)
     host, _, port = server.address.rpartition(":")
 
     def connect(context: ssl.SSLContext) -> Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:

@@ -64,7 +64,7 @@ async def test_user_and_client_certificates_are_accepted_but_not_node_ones(api: 
 
 @pytest.mark.parametrize(
     ("method", "path", "message"),
-    [("DELETE", "alice", "your access was revoked"), ("POST", "alice/renew", "`shoal user renew alice`")],
+    [("DELETE", "alice?force=1", "your access was revoked"), ("POST", "alice/renew", "`shoal user renew alice`")],
 )
 async def test_revoked_certificate_is_explained(api: UserApi, method: str, path: str, message: str) -> None:
     context = await api.create_certificate_user("alice", "admin")
@@ -92,11 +92,11 @@ async def test_open_streams_are_closed_when_user_permissions_change(api: UserApi
         assert await response.content.readany() == b"begun"
         match action:
             case "remove":
-                await api.call("DELETE", f"{PATH}/alice")
+                await api.call("DELETE", f"{PATH}/alice?force=1")
             case "renew":
                 await api.call("POST", f"{PATH}/alice/renew", {})
             case "update":
-                await api.call("POST", f"{PATH}/alice/update", {"Role": "metrics"})
+                await api.call("POST", f"{PATH}/alice/update?force=1", {"Role": "metrics"})
         with pytest.raises(aiohttp.ClientError):
             async with asyncio.timeout(10):
                 await response.content.readany()

@@ -19,6 +19,7 @@ from common.auth.route_policy import MANAGERS, RESTRICTED_ROLES, ROUTE_FLAGS, RO
 from common.settings import DaemonSettings
 from manager.api.routes import routes as manager_routes
 from manager.api.stacks.followed_name import FollowedNameApi
+from manager.api.stacks.service_upgrade import ServiceUpgradeApi
 from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.notifications.endpoints import AlertReceiversApi
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
@@ -395,6 +396,7 @@ def test_role_table_lists_every_route() -> None:
         *StoreMigrationEndpoints(MagicMock(), DaemonSettings(), "").routes(),
         *ClusterBackupEndpoints(*[MagicMock()] * 4).routes(),
         *FollowedNameApi(MagicMock(), MagicMock()).routes(),
+        *ServiceUpgradeApi(MagicMock(), MagicMock(), MagicMock()).routes(),
         *AlertReceiversApi(MagicMock()).routes(),
         *WebSettingsApi(MagicMock()).routes(),
         *RegistryCredentialsApi(MagicMock(), MagicMock()).routes(),

@@ -1,4 +1,4 @@
-"""Plants marked values in every command and environment of a service and a container, and reads every endpoint as each role."""
+"""Plants marked values in every field that can hold text, and reads every endpoint as each role."""
 
 import json
 import re
@@ -17,7 +17,8 @@ from tests.harness.user_clients import NodeWithUsers
 from tests.harness.wait import until
 
 MARK = re.compile(r"marked-[a-z-]*[a-z]")
-STORED = ("entrypoint", "command", "health", "post-start", "pre-stop", "hook-env", "env", "copy-hook", "failed-hook")
+_IN_COMMANDS = ("entrypoint", "command", "health", "post-start", "pre-stop", "copy-hook", "failed-hook")
+STORED = (*_IN_COMMANDS, "hook-env", "env", "label", "setting", "printed")
 COMPOSE = """
 name: shop
 services:
@@ -30,7 +31,17 @@ services:
     post_start: [{command: "true ${POST_START}", environment: {KEY: "${HOOK_ENV}", SHORT: marked-hook-literal}}]
     pre_stop: [{command: "true ${PRE_STOP}", environment: {KEY: marked-stop-literal}}]
     stop_grace_period: 0s
-    volumes: [data:/data]
+    volumes: [data:/data, /anonymous, "paths:/srv/${SETTING}"]
+    labels: &labels {api.key: "${LABEL}", name: "${LABEL}", image: "${LABEL}", state: "a ${LABEL}"}
+    annotations: *labels
+    deploy:
+      labels: *labels
+      placement: {constraints: ["node.labels.zone != ${SETTING}"], preferences: [{spread: "node.labels.${SETTING}"}]}
+    working_dir: /srv/${SETTING}
+    tmpfs: ["/run/${SETTING}"]
+    logging: {driver: json-file, options: {tag: "${SETTING}"}}
+    configs: [{source: settings, target: "/etc/${SETTING}"}]
+    secrets: [{source: key, target: "${SETTING}"}]
   plain:
     image: busybox
     command: sleep 123456
@@ -41,9 +52,36 @@ services:
     command: sleep 1000
     post_start: [{command: "false ${FAILED_HOOK}"}]
     stop_grace_period: 0s
+  crashing:
+    image: busybox
+    profiles: [failing]
+    command: [sh, -c, 'echo "printed $$URL"; exit 1']
+    environment: {URL: "${PRINTED}"}
+  unhealthy:
+    image: busybox
+    profiles: [failing]
+    command: sleep 1000
+    healthcheck: {test: 'echo "printed $$URL"; exit 1', interval: 1s, retries: 1}
+    environment: {URL: "${PRINTED}"}
+    stop_grace_period: 0s
+  unstartable:
+    image: busybox
+    profiles: [failing]
+    user: ${SETTING}
+    x-shoal:
+      web: {address: shop.internal, port: 80, headers: {X-Key: "${SETTING}"}, request_headers: {X-Key: "${SETTING}"}}
 volumes:
-  data: {x-shoal: {copies: 1, pre_copy: "true ${COPY_HOOK}"}}
+  data: {x-shoal: {copies: 1, pre_copy: "true ${COPY_HOOK}"}, labels: *labels}
+  paths:
+networks:
+  default: {labels: *labels}
+configs:
+  settings: {content: "${SETTING}", labels: *labels}
+secrets:
+  key: {environment: SETTING, labels: *labels}
 """
+FAILING = ("failing", "crashing", "unhealthy", "unstartable")
+ERRORS = ("post_start command", "non-zero exit (1): printed", "unhealthy container: printed", "user marked-deployed")
 ROLES = {
     "admin": ["admin"],
     "owner": ["deploy", "--stack=shop"],
@@ -51,9 +89,9 @@ ROLES = {
     "viewer": ["view"],
     "metrics": ["metrics"],
 }
-# These change something, end only with the container, or ask a registry.
+# These change something, end only with the container, or ask a registry. Logs are not masked.
 NOT_READ = re.compile(
-    r"/(wait|search|attach/ws|export|get|backup)$|^/(distribution|dashboard/exec|plugins/priv)|\{cluster_path"
+    r"/(logs|wait|search|attach/ws|export|get|backup)$|^/(distribution|dashboard/exec|plugins/priv)|\{cluster_path"
 )
 ENDLESS = re.compile(r"/cluster/(usage|watch)\?")
 
@@ -62,6 +100,7 @@ class Site(NamedTuple):
     node: NodeWithUsers
     tokens: dict[str, str]
     names: dict[str, list[str]]  # by the path segment before a parameter
+    responses: dict[str, str]  # by user
 
 
 @pytest.fixture(scope="module")
@@ -74,17 +113,20 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         tokens = {
             name: node.shoal("user", "create", name, "--token", "--role", *role).strip() for name, role in ROLES.items()
         }
+        host.docker("service", "create", "-d", "--name", "outside", "--replicas=0", "--no-resolve-image", "busybox")
         _plant_values(node)
 
         containers = host.docker("ps", "-aq").split()
         tasks = [task["ID"] for task in host.call_api("/tasks")]
-        names = {"containers": containers, "tasks": tasks, "services": ["shop_web", "shop_failing"], "stacks": ["shop"]}
+        services = [f"shop_{name}" for name in ("web", *FAILING)]
+        names = {"containers": containers, "tasks": tasks, "services": services, "stacks": ["shop"]}
+        names |= {kind: host.docker(kind[:-1], "ls", "-q").split() for kind in ("configs", "secrets")}
         names |= {"volumes": ["shop_data"], "images": ["busybox"], "networks": ["shop_default"]}
         names["nodes"] = host.docker("node", "ls", "-q").split()
-        yield Site(node, tokens, names)
+        yield Site(node, tokens, names, {})
 
         host.docker("rm", "-f", "standalone")
-        host.docker("stack", "rm", "shop")
+        node.shoal("stack", "rm", "shop")
         until(lambda: not host.docker("ps", "-aq").strip(), "all containers are removed")
 
 
@@ -94,8 +136,9 @@ def _plant_values(node: NodeWithUsers) -> None:
     for generation in ("former", "deployed"):
         node.shoal("env", "set", *(f"{name.upper().replace('-', '_')}=marked-{generation}-{name}" for name in STORED))
         node.shoal("up", "--wait")
-    node.run(sys.executable, "-m", "shoal", "-H", node.host.url, "up", "-d", "failing")
-    until(lambda: "post_start command" in json.dumps(node.host.call_api("/tasks")), "the hook has failed")
+    node.run(sys.executable, "-m", "shoal", "-H", node.host.url, "up", "-d", *FAILING)
+    for error in ERRORS:
+        until(lambda error=error: error in json.dumps(node.host.call_api("/tasks")), f"a task reports {error}")
     node.shoal("env", "set", "COMMAND=marked-stored-command")
 
     node.host.docker("run", "-d", "--name", "removed", "-e", "KEY=marked-removed", "busybox", "sleep", "1000")
@@ -130,6 +173,12 @@ def _read(site: Site, user: str, *paths: str, method: str = "GET", timeout: int 
 
 
 def _read_everything(site: Site, user: str) -> str:
+    if user not in site.responses:
+        site.responses[user] = _request_everything(site, user)
+    return site.responses[user]
+
+
+def _request_everything(site: Site, user: str) -> str:
     urls = [*_list_urls(site)]
     documents = _read(site, user, *filterfalse(ENDLESS.search, urls))
     streams = _read(site, user, *filter(ENDLESS.search, urls), timeout=3)
@@ -139,15 +188,31 @@ def _read_everything(site: Site, user: str) -> str:
 @pytest.mark.parametrize("user", ["viewer", "other", "metrics"])
 def test_other_roles_see_no_marked_value(site: Site, user: str) -> None:
     text = _read_everything(site, user)
-    assert [text[max(0, match.start() - 80) : match.end()] for match in MARK.finditer(text)] == []
+    leaks = {text[max(0, match.start() - 80) : match.end()] for match in MARK.finditer(text)}
+    assert not leaks, "\n".join(leaks)
 
 
 @pytest.mark.parametrize("user", ["admin", "owner"])
 def test_admin_and_owner_see_every_value_of_the_stack(site: Site, user: str) -> None:
     text = _read_everything(site, user)
     planted = {f"marked-{generation}-{name}" for generation in ("former", "deployed") for name in STORED}
-    assert planted - {*MARK.findall(text)} <= {"marked-former-failed-hook"}
+    assert planted - {*MARK.findall(text)} <= {"marked-former-failed-hook", "marked-former-printed"}
     assert ("marked-standalone" in text) == (user == "admin")
+
+
+@pytest.mark.parametrize("user", ["admin", "owner", "viewer"])
+def test_failure_summaries_are_masked_for_every_role(site: Site, user: str) -> None:
+    documents = _read(site, user, "/tasks", "/shoal/v1/cluster/status", "/shoal/v1/cluster/stacks/shop")
+    findings = _read(site, user, "/shoal/v1/checkup", method="POST")
+    stream = _read(site, user, "/shoal/v1/cluster/watch", timeout=3)
+    assert "printed marked" not in documents + findings + stream
+    for text in (documents, stream):
+        assert "non-zero exit (1): printed ***" in text
+        assert "unhealthy container: printed ***" in text
+
+
+def test_viewer_sees_values_in_logs(site: Site) -> None:
+    assert "printed marked-deployed-printed" in _read(site, "viewer", "/services/shop_crashing/logs?stdout=1")
 
 
 def test_viewer_sees_commands_without_values(site: Site) -> None:

@@ -34,7 +34,7 @@ def test_deploy_stops_until_the_volume_is_restored_and_an_unreadable_target_stop
         run("run", "--rm", "-v", "shop_data:/data", "busybox", "touch", "/data/row")
         run("volume", "backup", "shop_data", "--to", "disk")
         node.docker("volume", "rm", "shop_data")
-        until(lambda: "shop_data" not in run("volume", "ls", "--cluster"), "the node has reported the removal")
+        until(lambda: not node.call_api("/shoal/v1/cluster/volumes"), "the node has reported the removal")
         assert "`shoal volume restore shop_data --from disk`" in run(*up, code=1)
 
         hidden = repository.rename(tmp_path / "hidden")

@@ -23,14 +23,26 @@ from examples.lab.processes import load_factor
 from tests.harness.daemon import REPO, Daemon
 from tests.harness.wait import until
 
-HEAVY_MODULES = (
-    "aiohttp",
-    "rich",
-    "msgspec",
-    "asyncio",
-    "yaml",
-    "urllib.request",
-    "dataclasses",
+# Each of these adds a millisecond or more to the start of a command.
+HEAVY_MODULES = {
+    *("aiohttp", "asyncio", "msgspec", "rich", "yaml"),
+    *("ctypes", "dataclasses", "difflib", "logging", "subprocess", "tarfile", "urllib.request"),
+    *("cli.api.ssh", "cli.api.tls", "cli.manager_selection", "cli.suggest", "click.shell_completion"),
+    *("common.compose.names", "common.composefile", "common.model", "common.template"),
+}
+SHORT_COMMANDS = (
+    *("version", "info", "ps", "images", "volume ls", "network ls", "service ls", "node ls"),
+    *(
+        "inspect {}",
+        "logs {}",
+        "exec {} true",
+        "top {}",
+        "pause {}",
+        "unpause {}",
+        "stop -t 0 {}",
+        "start {}",
+        "rm -f {}",
+    ),
 )
 
 
@@ -120,20 +132,31 @@ def test_version_prints_the_shoal_version_of_the_server(shoald: Daemon) -> None:
     assert fields["Platform"] == f"Shoal {VERSION}"
 
 
-def test_version_imports_no_heavy_modules(shoald: Daemon) -> None:
+def test_short_commands_import_no_heavy_modules(shoald: Daemon) -> None:
     program = (
-        "import sys; from cli.main import run_command_line; code = run_command_line(sys.argv[2:]); "
-        "print([name for name in sys.argv[1].split(',') if name in sys.modules]); sys.exit(code)"
+        "import sys, click, http.client; floor = {*sys.modules}; from cli.main import run_command_line; "
+        "code = run_command_line(sys.argv[1:]); print(); print(*sys.modules.keys() - floor); sys.exit(code)"
     )
-    result = subprocess.run(
-        [sys.executable, "-c", program, ",".join(HEAVY_MODULES), "-H", shoald.url, "version"],
-        capture_output=True,
-        text=True,
-        cwd=REPO,
-        check=True,
-    )
-    assert "Server:" in result.stdout
-    assert result.stdout.splitlines()[-1] == "[]"
+    container = run_ok(shoald, "run", "-d", "busybox", "sleep", "600").strip()
+    for line in SHORT_COMMANDS:
+        command = [sys.executable, "-c", program, "-H", shoald.url, *line.format(container).split()]
+        result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, cwd=REPO)
+        assert result.returncode == 0, f"{line}: {result.stderr}"
+        loaded = result.stdout.splitlines()[-1].split()
+        assert "cli.api.client" in loaded
+        assert HEAVY_MODULES.intersection(loaded) == set(), line
+
+
+def test_inspect_prints_many_objects_in_order_and_reports_missing_ones(shoald: Daemon) -> None:
+    ids = [run_ok(shoald, "create", "--label", "a=b\nc", "busybox", "true").strip() for _ in range(2)]
+    result = shoald.shoal("inspect", *ids * 5, "missing", *ids * 5)
+    run_ok(shoald, "rm", *ids)
+
+    objects = json.loads(result.stdout)
+    assert [each["Id"] for each in objects] == ids * 10
+    assert result.stdout == json.dumps(objects, indent=4) + "\n"
+    assert result.returncode == 1
+    assert "no such object: missing" in result.stderr
 
 
 def test_run_forwards_output_and_exit_code(shoald: Daemon) -> None:

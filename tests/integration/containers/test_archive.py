@@ -1,8 +1,10 @@
 """Tests `docker cp`, diff, export and commit on real containers."""
 
+import http.client
 import io
 import json
 import os
+import signal
 import socket
 import subprocess
 import tarfile
@@ -15,6 +17,7 @@ import pytest
 from tests.harness import sparse_files
 from tests.harness.daemon import Daemon
 from tests.harness.docker_version import requires_docker_23
+from tests.harness.machine import run
 from tests.harness.wait import until
 
 
@@ -273,6 +276,67 @@ def test_archive_download_completes_after_container_removal(shoald: Daemon, runn
             assert len([member for member in tar if member.size == 1 << 20]) == 30
     until(lambda: not root.exists(), "the root file system is removed after the download")
     until(lambda: len(volumes - _volumes(shoald)) == 1, "the anonymous volume is removed")
+
+
+@pytest.mark.parametrize("killed", ["client", "helper"])
+@pytest.mark.parametrize("endpoint", ["archive?path=/large", "export"])
+def test_stalled_download_blocks_nothing_and_ends_with_its_peer(
+    shoald: Daemon, container: str, endpoint: str, killed: str
+) -> None:
+    exec_shell(shoald, container, "test -e /large || dd if=/dev/urandom of=/large bs=1M count=16")
+    with socket.socket(socket.AF_UNIX) as client, http.client.HTTPResponse(client) as response:
+        client.connect(str(shoald.socket))
+        client.sendall(f"GET /containers/{container}/{endpoint} HTTP/1.1\r\nHost: d\r\n\r\n".encode())
+        response.begin()
+        (helper,) = _file_helpers(shoald)
+        until(lambda: _written_bytes(helper) > 1 << 19, "the pipe is filling")
+
+        assert exec_shell(shoald, container, "echo responsive") == "responsive"
+        assert _written_bytes(helper) < 4 << 20
+
+        if killed == "helper":
+            os.kill(helper, signal.SIGKILL)
+            with pytest.raises(http.client.IncompleteRead):
+                response.read()
+    until(lambda: not _file_helpers(shoald), "the helper process has exited")
+
+
+@pytest.mark.parametrize("killed", ["client", "helper"])
+def test_upload_waits_for_a_stalled_helper_and_ends_with_its_peer(shoald: Daemon, container: str, killed: str) -> None:
+    exec_shell(shoald, container, "true")
+    member = tarfile.TarInfo("upload")
+    member.size = 1 << 30
+    head = f"PUT /containers/{container}/archive?path=/vol HTTP/1.1\r\nHost: d\r\nContent-Length: {2 << 30}\r\n\r\n"
+    with socket.socket(socket.AF_UNIX) as client, http.client.HTTPResponse(client) as response:
+        client.connect(str(shoald.socket))
+        client.sendall(head.encode() + member.tobuf())
+        until(lambda: exec_shell(shoald, container, "ls /vol").split().count("upload"), "the extraction has started")
+        (helper,) = _file_helpers(shoald)
+        os.kill(helper, signal.SIGSTOP)
+
+        client.settimeout(1)
+        with pytest.raises(TimeoutError):
+            client.sendall(b"x" * (16 << 20))
+        client.settimeout(60)
+        assert exec_shell(shoald, container, "echo responsive") == "responsive"
+
+        os.kill(helper, signal.SIGKILL if killed == "helper" else signal.SIGCONT)
+        if killed == "helper":
+            response.begin()
+            assert b"exited unexpectedly" in response.read()
+    until(lambda: not _file_helpers(shoald), "the helper process has exited")
+    exec_shell(shoald, container, "rm /vol/upload")
+
+
+def _file_helpers(shoald: Daemon) -> list[int]:
+    assert shoald.process is not None
+    children = run("ps", "-ww", "-o", "pid,args", "--ppid", str(shoald.process.pid), check=False).splitlines()
+    return [int(line.split()[0]) for line in children if "worker.images.child" in line]
+
+
+def _written_bytes(pid: int) -> int:
+    counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return int(counters["wchar"])
 
 
 def _volumes(shoald: Daemon) -> set[str]:

@@ -421,6 +421,14 @@ def test_custom_seccomp_profile_is_enforced(shoald: Daemon, tmp_path: Path) -> N
     assert "Operation not permitted" in result.stderr
 
 
+def test_default_seccomp_profile_denies_obsolete_socket_families(shoald: Daemon) -> None:
+    script = "from socket import *; socket(AF_INET); socketpair(); print('allowed'); socket(AF_APPLETALK, SOCK_DGRAM)"
+    command = ("chroot", "/host", "/usr/bin/python3", "-c", script)
+    result = shoald.docker_result("run", "--rm", "-v", "/:/host:ro", "busybox", *command)
+    assert result.stdout == "allowed\n"
+    assert "Operation not permitted" in result.stderr
+
+
 def test_users_and_groups(shoald: Daemon) -> None:
     assert run(shoald, "--user", "daemon", "busybox", "id") == "uid=1(daemon) gid=1(daemon) groups=1(daemon)"
     assert run(shoald, "--user", "5:6", "--group-add", "users", "busybox", "id", "-G") == "6 100"

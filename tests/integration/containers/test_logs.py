@@ -2,8 +2,9 @@
 
 import asyncio
 import os
+import time
 from collections.abc import AsyncIterator
-from datetime import UTC, datetime, timedelta
+from contextlib import aclosing
 
 import pytest
 
@@ -38,7 +39,7 @@ async def test_following_shows_a_line_when_it_is_written(harness: RuntimeHarness
     await harness.create("c", "sh", "-c", "echo one; read x; echo two; read x", stdin=True)
     streams = await harness.runtime.attach("c")
     await harness.runtime.start("c")
-    lines = harness.runtime.log("c", harness.log("c")).read(follow=True)
+    lines = harness.read_log("c", follow=True)
     async with asyncio.timeout(20):
         assert (await anext(lines)).data == b"one\n"
         await streams.write(b"\n")
@@ -54,7 +55,7 @@ async def test_following_continues_after_log_is_truncated(harness: RuntimeHarnes
     await harness.create("c", "sh", "-c", "seq 1 20; read x; echo one; read x", stdin=True)
     streams = await harness.runtime.attach("c")
     await harness.runtime.start("c")
-    lines = harness.runtime.log("c", harness.log("c")).read(follow=True)
+    lines = harness.read_log("c", follow=True)
     async with asyncio.timeout(20):
         while (await anext(lines)).data != b"20\n":
             pass
@@ -85,17 +86,22 @@ async def test_tails(harness: RuntimeHarness) -> None:
 async def test_since_and_until(harness: RuntimeHarness) -> None:
     await harness.run("c", "sh", "-c", SLOW_OUTPUT_SCRIPT.format(count=10, pause=0.02))
     await harness.runtime.wait("c")
-    lines = [line async for line in harness.runtime.log("c", harness.log("c")).read()]
-    middle = lines[4].time
+    lines = [
+        line
+        async for line in harness.read_log(
+            "c",
+        )
+    ]
+    middle = lines[4].nanos
     assert await harness.lines("c", since=middle) == numbered_lines(5, 10)
-    assert len(await harness.lines("c", until=middle)) in (4, 5)  # the timestamp is truncated to microseconds
-    assert await harness.lines("c", since=datetime.now(UTC)) == []
+    assert await harness.lines("c", until=middle) == numbered_lines(1, 5)
+    assert await harness.lines("c", since=time.time_ns()) == []
 
 
 async def test_following_stops_at_the_until_time(harness: RuntimeHarness) -> None:
     await harness.run("c", "sh", "-c", "echo x; sleep 1000")
     async with asyncio.timeout(10):
-        assert await harness.lines("c", follow=True, until=datetime.now(UTC) + timedelta(seconds=0.3)) == [b"x\n"]
+        assert await harness.lines("c", follow=True, until=time.time_ns() + 300_000_000) == [b"x\n"]
 
 
 @pytest.mark.parametrize("leases", [True, False])
@@ -181,3 +187,18 @@ async def test_rotation_continues_after_daemon_restart(harness: RuntimeHarness) 
     streams.close()
     await runtime.close()
     await harness.runtime.start_up()
+
+
+async def test_following_marks_the_end_of_the_backlog_once(harness: RuntimeHarness) -> None:
+    await harness.create("c", "sh", "-c", "echo one; read x; echo two", stdin=True)
+    streams = await harness.runtime.attach("c")
+    await harness.runtime.start("c")
+    async with asyncio.timeout(20):
+        async with aclosing(harness.read_log("c", follow=True)) as lines:
+            await anext(lines)
+        batches = harness.runtime.log("c", harness.log("c")).read_batches(follow=True)
+        assert [line.data for line in await anext(batches)] == [b"one\n"]
+        assert await anext(batches) == []
+        await streams.write(b"\n")
+        assert [[line.data for line in batch] async for batch in batches] == [[b"two\n"]]
+    streams.close()

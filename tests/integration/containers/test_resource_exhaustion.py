@@ -146,6 +146,7 @@ def test_daemon_survives_a_full_disk(small_disk_daemon: Daemon) -> None:
     failed += [small_disk_daemon.docker_result("load", "-i", str(big))]
     assert all(result.returncode != 0 for result in failed)
     assert all("no space left" in result.stderr.lower() for result in failed), [d.stderr for d in failed]
+    assert "`shoal status` names what fills the disk" in failed[0].stderr
     assert small_disk_daemon.docker("ps", "--format", "{{.Names}}").split() == ["before"]
     assert small_disk_daemon.docker("images", "--format", "{{.Repository}}:{{.Tag}}").split() == ["busybox:latest"]
 
@@ -160,7 +161,8 @@ def test_daemon_survives_a_full_disk(small_disk_daemon: Daemon) -> None:
 def test_state_changes_on_full_disk_are_recovered_after_crash(small_disk_daemon: Daemon) -> None:
     """Neither the exit of one container nor the start of the other could be persisted."""
     small_disk_daemon.docker("run", "-d", "--name", "ends", "busybox", "sleep", "1000")
-    small_disk_daemon.docker("create", "--name", "begins", "busybox", "sleep", "1000")
+    small_disk_daemon.docker("run", "-d", "--name", "begins", "busybox", "sleep", "1000")
+    small_disk_daemon.docker("kill", "begins")  # only its first start needs space, for overlayfs
     filler = small_disk_daemon.root / "filler"
     with pytest.raises(OSError, match="No space left"):
         _fill_disk(filler)

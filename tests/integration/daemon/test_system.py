@@ -30,7 +30,7 @@ def test_ping_returns_version_negotiation_headers(shoald: Daemon, options: tuple
     head, _, body = shoald.curl("/_ping", "--include", *options).partition("\n\n")
     headers = dict(line.lower().split(": ", 1) for line in head.splitlines()[1:])
     assert head.startswith("HTTP/1.1 200")
-    assert (headers["api-version"], headers["ostype"]) == ("1.55", "linux")
+    assert (headers["api-version"], headers["ostype"]) == ("1.56", "linux")
     assert headers["docker-experimental"] == "false"
     assert headers["builder-version"] == "2"
     assert headers["swarm"] == "active/manager"
@@ -50,7 +50,7 @@ def docker_with_api_version(version: str, shoald: Daemon, *args: str) -> str:
 @pytest.mark.parametrize("version", ["1.24", "1.30", "1.40", "1.43", "1.51"])
 def test_older_clients_are_served(shoald: Daemon, version: str) -> None:
     docker = partial(docker_with_api_version, version, shoald)
-    assert docker("version", "--format", "{{.Client.APIVersion}} {{.Server.APIVersion}}") == f"{version} 1.55\n"
+    assert docker("version", "--format", "{{.Client.APIVersion}} {{.Server.APIVersion}}") == f"{version} 1.56\n"
     assert docker("run", "--name", "old", "busybox", "echo", "hello") == "hello\n"
     assert docker("rm", "-f", "old") == "old\n"
     for args in (("ps", "-a"), ("images",), ("volume", "ls"), ("network", "ls"), ("info",), ("node", "ls")):

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import combinations
 
 import pytest
 
@@ -143,6 +144,26 @@ def test_manager_without_quorum_closes_its_connections(
 
     cluster_lab.heal()
     cluster_lab.cluster.until_ready(timeout=90)
+
+
+def test_every_node_responds_with_503_without_a_quorum(cluster_lab: ClusterLab, client: DomainClient) -> None:
+    def call_webhook_at(host: Host) -> bytes:
+        with suppress(OSError):
+            response = client.through(host.ip).request("POST", "/hooks/shop", {})
+            return response.body if response.status == 503 else b""
+        return b""
+
+    for first, second in combinations(cluster_lab.managers, 2):
+        cluster_lab.cut(first.name, second.name)
+    until(
+        lambda: all(b"no quorum" in call_webhook_at(host) for host in (cluster_lab.managers[0], cluster_lab.hosts[-1])),
+        "a manager and a worker report the outage",
+        timeout=90,
+    )
+
+    cluster_lab.heal()
+    cluster_lab.cluster.until_ready(timeout=90)
+    client.wait_until_served()
 
 
 def test_locked_manager_serves_again_once_it_is_unlocked(

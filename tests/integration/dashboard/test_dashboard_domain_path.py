@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import ssl
+import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -14,6 +15,8 @@ from pathlib import Path
 import pytest
 
 from common.web.dashboard import NOT_BUILT_MESSAGE
+from common.web.service_routes import CLUSTER_PROBE_PATH, DASHBOARD_PROBE_SCHEME, PROBE_SCHEME_HEADER
+from examples.lab.host import REPO
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.dashboard_domain import (
     DOMAIN_PATH,
@@ -107,6 +110,42 @@ def test_domain_redirects_to_the_page_and_requires_a_token_for_the_api(client: D
     assert client.request("GET", "/dashboard/session", token=token).json()["user"]["name"] == "root"
 
 
+def test_uptime_monitor_can_follow_the_redirect_with_head(client: DomainClient) -> None:
+    assert client.request("HEAD", "/dashboard/").status == client.request("GET", "/dashboard/").status
+
+
+def test_anonymous_visitor_gets_clear_errors_and_no_version(client: DomainClient, token: str) -> None:
+    refused = client.request("GET", "/info", headers={"Origin": "http://["})
+    assert (refused.status, refused.headers["Server"]) == (403, "Shoal")
+    assert client.request("GET", "/v1.44/" + "/" * 30_000).status == 414
+    assert client.request("GET", "/info", token=token).headers["Server"].startswith("Shoal/")
+
+
+def test_client_deploys_through_the_domain_and_moves_it(
+    shoald: Daemon, client: DomainClient, token: str, tmp_path: Path
+) -> None:
+    (tmp_path / "roots.pem").write_text(client.roots)
+    (tmp_path / "hosts").write_text(f"{shoald.address} {HOSTNAME}\n")
+    (tmp_path / "compose.yaml").write_text(
+        "{name: ci, services: {app: {image: busybox, command: sleep 600, stop_signal: SIGKILL}}}"
+    )
+    script = f"""
+        mount --bind hosts /etc/hosts
+        export SHOAL_CONFIG=$PWD/config SHOAL_TOKEN={token} SSL_CERT_FILE=$PWD/roots.pem PYTHONPATH={REPO}
+        shoal() {{ {sys.executable} -m shoal "$@"; }}
+        SHOAL_HOST={client.url} shoal up --wait
+        shoal context create team --docker host={client.url}
+        shoal --context team down
+        shoal context ls
+        shoal --context team cluster api disable
+        shoal -H {client.url} cluster dashboard enable moved.example.com
+    """
+    outside = ("nsenter", f"--net={client.netns}", "unshare", "--mount")
+    output = run(*outside, "sh", "-ec", f"cd {tmp_path}; {script}")
+    assert "tcp://" not in output
+    assert "has moved to moved.example.com" in output
+
+
 def test_manager_does_not_send_the_key_to_an_admin(shoald: Daemon, client: DomainClient, token: str) -> None:
     assert client.request("GET", "/shoal/v1/users/domain", token=token).status == 404
     assert shoald.status("/shoal/v1/users/domain", "GET") == 404
@@ -163,6 +202,22 @@ def test_allow_list_closes_open_connections_and_exempts_webhooks(
     assert client.request("GET", "/dashboard/").status == 403
     assert b"allow list" not in client.request("POST", "/hooks/shop", {}).body
     assert client.request("GET", "/hooks/../info", token=token).status != 200
+
+
+def test_refusal_of_a_trusted_proxys_own_address_names_the_proxy_protocol(shoald: Daemon, client: DomainClient) -> None:
+    enable(shoald, "192.0.2.0/24")
+    shoald.call_api(SETTINGS_PATH, "POST", body={"Trusted": [f"{shoald.outside_address}/32"]})
+    until(lambda: b"--proxy-protocol on" in client.request("GET", "/").body, "the refusal names the setting")
+
+    visitor = client.request("GET", "/", headers={"X-Forwarded-For": "203.0.113.7"})
+    assert "your address 203.0.113.7 is not on" in visitor.json()["message"]
+
+
+def test_probe_gets_the_domains_own_response_despite_the_allow_list(shoald: Daemon, client: DomainClient) -> None:
+    enable(shoald, "192.0.2.0/24")
+    until(lambda: client.request("GET", "/").status == 403, "the allow list applies")
+    response = client.request("GET", CLUSTER_PROBE_PATH)
+    assert (response.status, response.headers[PROBE_SCHEME_HEADER]) == (204, DASHBOARD_PROBE_SCHEME)
 
 
 def test_terminal_and_large_transfers_work(shoald: Daemon, client: DomainClient, token: str) -> None:

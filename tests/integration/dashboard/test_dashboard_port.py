@@ -176,7 +176,7 @@ async def test_ticket_is_single_use_short_lived_and_bound_to_its_url(
         orphaned_ticket = await ticket(**auth)
         monkeypatch.setattr(tickets, "TICKET_LIFETIME", 0.0)
         assert await request_status(f"/info?a=b%2Fc&ticket={await ticket(**auth)}") == 401
-        await api.call("DELETE", f"{PATH}/alice")
+        await api.call("DELETE", f"{PATH}/alice?force=1")
         assert await request_status(f"/info?a=b%2Fc&ticket={orphaned_ticket}") == 401
 
 

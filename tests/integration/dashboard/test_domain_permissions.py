@@ -4,9 +4,11 @@ The dashboard can request only these routes, so the replay includes any request 
 the route policy lists every route.
 """
 
+import json
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import MagicMock
@@ -14,7 +16,7 @@ from urllib.parse import quote
 
 import pytest
 
-from common.auth.caller import ADMIN, DEPLOY, ROLES, VIEW
+from common.auth.caller import ADMIN, DEPLOY, METRICS, ROLES, VIEW
 from common.auth.route_policy import RESTRICTED_ROLES, ROUTE_POLICY
 from common.protocol import users_api
 from common.web.dashboard import SESSION_PATH, SIGN_IN_PATH, TICKET_PATH
@@ -23,6 +25,7 @@ from tests.dashboard.form_actions import CLOSED_PORT, CLUSTER, FORM_ACTIONS, REP
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.dashboard_domain import DOMAIN_PATH, DomainClient, dashboard_domain
 from tests.harness.images import busybox_archive
+from tests.harness.machine import run
 from tests.harness.role_routes import is_meant_for_role
 from tests.harness.wait import until
 from worker.api.public_endpoints import UnauthenticatedEndpoints
@@ -42,6 +45,8 @@ configs: {{settings: {{content: text}}}}
 """
 MALFORMED_BODY = b"{"  # is rejected after the permission check, so the request has no effect
 QUERY = f"?stdout=1&path=/etc/passwd&stream=0&term={CLOSED_PORT}/none"
+CHANGING_BODY = {"Repair": True, "Name": "new", "Data": "AAAA", "Cmd": ["true"], "Set": {"SIZE": "2"}, "Image": "x"}
+CHANGING_QUERY = "&repair=1&force=1&check=1&dry-run=0&to=1"
 # Reads come first and removals last, so that the objects exist for as long as possible.
 ROUTES = sorted(
     (route for route in ROUTE_POLICY if not route.startswith("*")),
@@ -252,6 +257,54 @@ def test_every_route_enforces_the_roles(site: Site) -> None:
     # These steps change the cluster.
     check_own_stack_is_accessible(site)
     check_admin_gets_every_route(site)
+
+
+def run_ip_in_task(node: Daemon, *arguments: str) -> str:
+    container = node.docker("ps", "-q", "-f", "name=shop_web").strip()
+    pid = node.call_api(f"/containers/{container}/json")["State"]["Pid"]
+    return run("nsenter", f"--net=/proc/{pid}/ns/net", "ip", *arguments)
+
+
+def read_state(node: Daemon) -> dict[str, object]:
+    """Return what a request could change in the cluster or on its node."""
+    state: dict[str, object] = {}
+    for path in ("/services", "/tasks", "/secrets", "/configs"):
+        state[path] = {each["ID"]: each["Version"] for each in node.call_api(path)}
+    for path in ("/networks", "/images/json"):
+        state[path] = {each["Id"] for each in node.call_api(path)}
+    state["nodes"] = [each["Spec"] for each in node.call_api("/nodes")]
+    state["containers"] = node.docker("ps", "-a", "--format", "{{.ID}} {{.Names}} {{.State}}")
+    state["volumes"] = node.docker("volume", "ls", "-q")
+    state["tags"] = node.call_api("/shoal/v1/registry/tags", repository="shop")
+    state["links"] = {link["ifname"]: link["flags"] for link in json.loads(run_ip_in_task(node, "-j", "link"))}
+    state["audit log"] = node.shoal("events", "--audit", "--since", "1h", "--until", "0s", "-f", "user=view").stdout
+    return state
+
+
+def test_readers_change_nothing_with_real_bodies(site: Site) -> None:
+    objects = site.name_objects("shop") | {"nodes": site.node.docker("node", "ls", "-q").strip(), "volumes": "unused"}
+    site.node.docker("volume", "create", "unused")
+    run_ip_in_task(site.node, "link", "set", "eth0", "down")  # only a requested repair undoes this
+    before = read_state(site.node)
+
+    def send(role: str, route: str) -> None:
+        method = route.split()[0]
+        path = fill_path(route, objects.get(kind_of_parameter(route), "shop")) + CHANGING_QUERY
+        reply = site.send(site.sessions[role], method, path, None if method in ("GET", "HEAD") else CHANGING_BODY)
+        assert is_denied_to_role(reply, role, route) != is_meant_for_role(route, role), (role, route, reply)
+
+    routes = [route for route in ROUTES if not route.endswith("/wait")]  # it would wait for the container's exit
+    with ThreadPoolExecutor() as pool:
+        requests = [pool.submit(send, role, route) for role, route in product((VIEW, METRICS), routes)]
+    for request in requests:
+        request.result()
+    assert site.send(site.sessions[VIEW], "POST", "/shoal/v1/checkup", {}).status == 200
+    assert read_state(site.node) == before
+
+    outdated = site.send(site.sessions[ADMIN], "POST", "/shoal/v1/checkup", {"Repair": True})
+    assert (outdated.status, "upgrade the client" in outdated.text) == (400, True)
+    assert site.send(site.sessions[ADMIN], "POST", "/shoal/v1/repair").status == 200
+    assert read_state(site.node)["links"] != before["links"]
 
 
 def test_forms_are_allowed_for_the_same_roles_as_their_commands(site: Site) -> None:

@@ -48,7 +48,7 @@ def token(shoald: Daemon, client: DomainClient) -> Iterator[str]:
     issued = shoald.call_api(USERS_PATH, "POST", body={"Name": "ann", "Role": "admin"})["Token"]
     until(lambda: client.request("GET", "/_ping", token=issued).status == 200, "the token is accepted")
     yield issued
-    shoald.status(ANN_PATH, "DELETE")
+    shoald.status(f"{ANN_PATH}?force=1", "DELETE")
 
 
 def sign_in(client: DomainClient, token: str) -> str:
@@ -149,7 +149,7 @@ def renew_own_token(_: Daemon, client: DomainClient, session: str) -> None:
 
 
 def remove_user(shoald: Daemon, *_: object) -> None:
-    shoald.call_api(ANN_PATH, "DELETE")
+    shoald.call_api(f"{ANN_PATH}?force=1", "DELETE")
 
 
 def rotate_root_ca(shoald: Daemon, *_: object) -> None:

@@ -95,7 +95,7 @@ def test_commit_keeps_the_base_of_a_service_with_data_until_it_sets_pull() -> No
 
         publish("1")
         push("one")
-        site.follow()
+        site.follow("--admin")
         site.until_served("one 1")
 
         publish("2")

@@ -88,7 +88,7 @@ def test_synced_services_get_registry_credentials_for_private_images(
         assert leader.shoal("push", image).returncode == 0
         service = f"{{image: '{image}', command: sleep 100000, stop_signal: SIGKILL, pull_policy: always}}"
         source.commit({"compose.yaml": f"services: {{app: {service}}}"})
-        result = leader.shoal("stack", "follow", "--registry-auth", registry, "-p", "private", url)
+        result = leader.shoal("stack", "follow", "--admin", "--registry-auth", registry, "-p", "private", url)
         assert result.returncode == 0, result.stderr
         until(lambda: is_running(leader, "private_app"), "the private image was pulled", every=0.1)
         assert "@sha256:" in leader.docker("service", "inspect", "private_app"), "the image is pinned by digest"

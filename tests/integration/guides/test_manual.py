@@ -123,9 +123,11 @@ def test_ci_guide_deploys_as_a_restricted_user(server: ClusterLab) -> None:
 
 
 def test_previews_guide_deploys_and_removes_a_pull_request(server: ClusterLab) -> None:
-    addresses = {"preview.example.net": "preview.localhost"}
+    tcp_api = f"tcp://{server.hosts[0].ip}:2376 SHOAL_CERT_PATH=$HOME/.docker"  # this lab has no public CA
+    addresses = {"preview.example.net": "preview.localhost", "https://shoal.example.com": tcp_api}
     with GalleryReader(server, "docs/guides/previews.md", addresses=addresses) as reader:
         reader.check_out()
+        reader.run("shoal swarm ca > .docker/ca.pem")
         reader.run("mkdir -p seed .github/workflows; echo photo > seed/sample.jpg")
         reader.run_through("shoal env set")
         reader.run(f"git init -q -b main; git add *; {COMMIT}")
@@ -136,9 +138,8 @@ def test_previews_guide_deploys_and_removes_a_pull_request(server: ClusterLab) -
         assert scripts.index("CREATE TABLE") < scripts.index("INSERT INTO")
 
     steps = yaml.safe_load(reader.run("cat .github/workflows/preview.yml"))["jobs"]["preview"]["steps"]
-    _install, connect, deploy, link, remove = (step["run"] for step in steps if "run" in step)
-    reader.run("export PREVIEW=gallery-pr-42 RUNNER_TEMP=$(mktemp -d) GITHUB_ENV=$(mktemp)")
-    reader.run(f"{connect}export $(cat $GITHUB_ENV)")
+    _install, deploy, link, remove = (step["run"] for step in steps if "run" in step)
+    reader.run("export PREVIEW=gallery-pr-42")
     for title in ("Reopened", "Force-pushed"):
         _change_title(reader, title)
         reader.run("git -c user.name=me -c user.email=me@example.com commit -qa --amend --no-edit")

@@ -2,9 +2,9 @@
 
 from functools import partial
 
+from tests.harness.data_path import data_path_findings
 from tests.harness.lab import lab, service_containers
 from tests.harness.manual import Reader
-from tests.integration.networks.test_data_path import data_path_findings
 from tests.integration.networks.test_overlay import container_address, fetch, service
 
 TAILSCALE_MTU = "1280"

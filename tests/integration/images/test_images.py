@@ -1,7 +1,12 @@
 """Tests the image endpoints of the Engine API with the Docker CLI and docker-py against a real daemon."""
 
+import glob
 import hashlib
+import http.client
 import json
+import os
+import random
+import signal
 import socket
 import subprocess
 import tarfile
@@ -164,9 +169,42 @@ def test_interrupted_upload_leaves_nothing_behind(shoald: Daemon, path: str) -> 
     shoald.docker("rm", "half")
 
 
+@pytest.mark.parametrize("killed", ["client", "helper"])
+@pytest.mark.parametrize("path", ["/images/load", "/images/create?fromSrc=-"])
+def test_upload_that_stalls_in_a_large_file_blocks_nothing(shoald: Daemon, path: str, killed: str) -> None:
+    before = shoald.docker("images", "-q")
+    data = layer({"large": random.Random(0).randbytes(8 << 20)})
+    with socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(60)
+        client.connect(str(shoald.socket))
+        client.sendall(f"POST {path} HTTP/1.1\r\nHost: d\r\nContent-Length: {len(data)}\r\n\r\n".encode())
+        client.sendall(data[:-100_000])
+        until(lambda: sum(file.stat().st_size for file in upload_files(shoald)) > 4 << 20, "the data is on disk")
+        (helper,) = file_helper_processes(shoald)
+
+        shoald.docker("import", "-", "meanwhile", stdin=ROOT_TAR.decode())
+        shoald.docker("rmi", "meanwhile")
+
+        if killed == "helper":
+            os.kill(int(helper.split()[0]), signal.SIGKILL)
+            response = http.client.HTTPResponse(client)
+            response.begin()
+            with response:
+                assert b"exited unexpectedly" in response.read()
+    until(lambda: not file_helper_processes(shoald), "the helper process has exited")
+    until(lambda: not upload_files(shoald), "the partial upload is removed")
+    assert shoald.docker("images", "-q") == before
+
+
+def upload_files(shoald: Daemon) -> list[Path]:
+    """Return the temporary directories of uploads, and their entries."""
+    directories = [*shoald.root.glob("images/tmp/*"), *shoald.root.glob("layers/tmp-*")]
+    return [*directories, *(Path(name) for directory in directories for name in glob.glob(f"{directory}/*"))]
+
+
 def file_helper_processes(shoald: Daemon) -> list[str]:
-    """Return the command lines of the daemon's running file helper processes."""
-    lines = run("ps", "-ww", "-eo", "args").splitlines()
+    """Return the PID and command line of each of the daemon's running file helper processes."""
+    lines = run("ps", "-ww", "-eo", "pid,args").splitlines()
     return [line for line in lines if "worker.images.child" in line and str(shoald.root) in line]
 
 

@@ -91,10 +91,11 @@ def test_pressure_drops_images_that_only_ended_tasks_use(tmp_path: Path) -> None
         node.flags += ("--min-free-disk", "1000t")
         node.start()
         until(lambda: first not in list_images(node), "disk pressure drops the image of revision 1")
+        until(lambda: len(node.docker("ps", "-aq").split()) == 2, "the ended tasks' containers are removed", timeout=60)
 
         assert list_images(node) == {second, third, fourth}
         used = [container["ImageID"] for container in node.call_api("/containers/json", all=True)]
-        assert sorted(used) == sorted([second, second, third, fourth])
+        assert sorted(used) == sorted([second, fourth])
         assert set(volumes) <= set(node.docker("volume", "ls", "-q").split())
         assert "started version 1" in node.shoal("logs", "-p", "shop", "--grep", "started").stdout
         roll_back(node, 1)

@@ -14,6 +14,7 @@ from common.identity.tls import NodeTlsContexts, pinned_roots_tls_context
 from common.net import tunnel_api
 from common.protocol import wire
 from examples.lab.processes import load_factor
+from manager.dispatcher.p2p.index import BlobSourceChoice
 from tests.harness.identities import RootIssuer
 from tests.harness.peer_cluster import CLUSTER_KEY, DATA, DIGEST, PRIVATE, FakeUpstream, PeerCluster, PeerNode
 from tests.harness.wait import eventually
@@ -243,6 +244,7 @@ async def test_child_waits_for_a_parent_that_is_itself_stalled(
     cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "STALL_TIMEOUT", 0.2)
+    monkeypatch.setattr(client, "MAX_STALLS", 1000)
     node_a, other = await cluster.add_node("a"), await cluster.add_node("b")
     upstream, direct = FakeUpstream(open_to=400_000), FakeUpstream()
     async with asyncio.TaskGroup() as group:
@@ -253,6 +255,24 @@ async def test_child_waits_for_a_parent_that_is_itself_stalled(
         await asyncio.sleep(3 * client.STALL_TIMEOUT)  # longer than the stall timeout for a parent that has more data
         upstream.release()
     assert direct.opened == 0
+
+
+async def test_nodes_that_wait_for_each_other_fall_back_to_the_upstream(
+    cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The index directs a parent to its former child, whose request arrives only after the parent has aborted its readers."""
+    monkeypatch.setattr(client, "STALL_TIMEOUT", 0.05)
+    nodes = [await cluster.add_node(name) for name in "ab"]
+
+    def choose_other_node(node: str, *_: Any, avoid: list[str], **options: Any) -> BlobSourceChoice:
+        if avoid:
+            return BlobSourceChoice(upstream=True)
+        return BlobSourceChoice(node="b" if node == "a" else "a")
+
+    monkeypatch.setattr(cluster.index, "choose_source", choose_other_node)
+    downloads = asyncio.gather(*(node.fetch_blob(FakeUpstream()) for node in nodes))
+    await eventually(downloads.done)
+    assert downloads.result() == [DATA, DATA]
 
 
 async def test_unresponsive_parent_is_replaced_by_another(

@@ -10,9 +10,9 @@ import pytest
 
 from examples.lab.host import Host
 from examples.lab.layout import LabError
+from tests.harness.data_path import dropping
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers, tasks_on
 from tests.harness.sniff import capture_frames
-from tests.integration.networks.test_data_path import dropping
 from tests.integration.networks.test_encryption import (
     DEVICE,
     FORGE_FRAME_SCRIPT,

@@ -1,44 +1,15 @@
 """Checks that `shoal doctor` finds broken links between nodes by sending real packets, and names their cause."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
-from typing import Any
 
 import pytest
 
-from common.protocol.checkup import CHECKUP_PATH
-from examples.lab.host import Host
-from tests.harness import api
+from tests.harness.data_path import data_path_findings, dropping, request_checkup
 from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.integration.networks.test_overlay import network, service
 
 pytestmark = pytest.mark.long
-
-
-def request_checkup(cluster: ClusterLab, **body: object) -> Any:
-    return api.request_json(
-        Path(cluster.managers[0].url.removeprefix("unix://")), CHECKUP_PATH, method="POST", body=body
-    )
-
-
-def data_path_findings(cluster: ClusterLab) -> list[tuple[str, str, str]]:
-    """Test all nodes, and return the node, text and next step of each finding."""
-    names = [host.name for host in cluster.hosts]
-    report = request_checkup(cluster, DataPathNodes=names)
-    assert report["nodes"] == names, report
-    return [(finding["node"], finding["text"], finding["next"]) for finding in report["findings"]]
-
-
-@contextmanager
-def dropping(host: Host, match: str) -> Iterator[None]:
-    """Drop the matching packets that arrive at the host."""
-    host.run("nft", f"add table ip other {{ chain input {{ type filter hook input priority 0; {match} drop; }}; }}")
-    try:
-        yield
-    finally:
-        host.run("nft", "delete table ip other")
 
 
 @pytest.fixture(scope="module")

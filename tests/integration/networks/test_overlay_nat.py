@@ -9,10 +9,10 @@ import pytest
 
 from examples.lab.host import Host
 from examples.lab.nat import ROUTER_NETNS
+from tests.harness.data_path import data_path_findings
 from tests.harness.lab import ClusterLab, lab, service_containers
 from tests.harness.netns import in_namespace, socket_in
 from tests.harness.networks import make_overlay, make_peer, network_testbed
-from tests.integration.networks.test_data_path import data_path_findings
 from tests.integration.networks.test_overlay import container_address, fetch, network, service
 from worker.network.base import LocalNodeInfo
 

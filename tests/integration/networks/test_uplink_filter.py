@@ -1,4 +1,4 @@
-"""Tests that a development node does not route for the neighbors on its uplinks, if Shoal has turned forwarding on."""
+"""Tests that a new server or a development node does not route for the neighbors on its uplinks, if Shoal has turned forwarding on."""
 
 import asyncio
 import re
@@ -10,12 +10,15 @@ import pytest
 
 from common.model import NetworkSpec
 from shoal.install import teardown
+from shoal.install.forwarding import plan_closed_forwarding
+from tests.harness.daemon import daemon
 from tests.harness.machine import run
 from tests.harness.netns import call_greeter, greeter, in_namespace
 from tests.harness.networks import NetworkTestbed, network_testbed, tcp
 from tests.harness.wait import eventually
-from worker.network.doctor import open_forwarding
-from worker.network.firewall import host_forwarding
+from worker.network.doctor import host_watcher, open_forwarding
+from worker.network.firewall import declared_forwarding, host_forwarding
+from worker.network.firewall.closed_forwarding import close_forwarding
 
 GUEST = "10.215.0.2"
 GUEST6 = "fd00:215::2"
@@ -23,7 +26,7 @@ GUEST6 = "fd00:215::2"
 
 @pytest.fixture(autouse=True)
 def _ignore_sysctl_files(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(host_forwarding, "_SYSCTL_FILES", ())
+    monkeypatch.setattr(declared_forwarding, "_read_sysctl_files", lambda _: ())
 
 
 def shell(namespace: Path, script: str) -> str:
@@ -171,12 +174,61 @@ async def test_server_keeps_routing_and_gets_a_notice_until_a_firewall_denies_th
         assert await can_reach(node.host.outside, GUEST)
         [notice] = open_forwarding.find_open_forwarding(node.settings)
         assert "turned IPv4 forwarding on" in notice.text
+        assert "shoald setup --close-forwarding --yes" in notice.next
 
         shell(
             node.host.inside,
             "nft 'table ip own { chain forward { type filter hook forward priority 0; policy drop; }; }'",
         )
         assert not [*open_forwarding.find_open_forwarding(node.settings)]
+
+
+async def test_closed_server_filters_after_a_reboot_in_which_another_program_turned_forwarding_on() -> None:
+    async with laptop(dev=False) as (node, guest):
+        close_forwarding(node.settings.root)
+        await node.restart([])
+        assert not await routes_for_neighbor(node)
+        assert not [*open_forwarding.find_open_forwarding(node.settings)]
+
+        await reboot(node, forwarding=1)
+        assert not await routes_for_neighbor(node)
+        assert await can_reach(guest, node.host.outside_address)
+        sandbox = await node.open("web", ports=[tcp(80, 8080)])
+        async with greeter(sandbox.path, "web"):
+            assert await can_reach(node.host.outside, node.host.address, 8080)
+
+
+async def test_setup_closes_a_server_on_which_another_program_turned_forwarding_on() -> None:
+    async with laptop(dev=False) as (node, _):
+        await reboot(node, forwarding=1)
+        for step in plan_closed_forwarding(node.settings.root):
+            step.run()
+        await node.restart([])
+        assert not await routes_for_neighbor(node)
+
+
+async def test_closed_server_routes_once_a_sysctl_file_declares_that(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(host_watcher, "SYSCTL_FILE_POLL_INTERVAL", 0.1)
+    async with laptop(dev=False) as (node, _), asyncio.TaskGroup() as group:
+        close_forwarding(node.settings.root)
+        await node.restart([])
+        watcher = group.create_task(node.networks.host_watcher.run())
+        assert not await routes_for_neighbor(node)
+
+        monkeypatch.setattr(declared_forwarding, "_read_sysctl_files", lambda _: ["net.ipv4.ip_forward = 1"])
+        await eventually(lambda: "meta nfproto ipv4 drop" not in node.rules(), "the filter is lifted")
+        assert await can_reach(node.host.outside, GUEST)
+        watcher.cancel()
+
+
+async def test_host_without_a_default_route_filters_its_ethernet_interfaces() -> None:
+    async with laptop() as (node, guest):
+        shell(node.host.inside, "ip route del default; ip -6 route del default; ip tuntap add wg0 mode tun")
+        shell(node.host.inside, "ip link set wg0 up; ip addr add 10.217.0.1/24 dev wg0")
+        await node.restart([])
+        assert re.findall(r'iifname "(\w+)" meta nfproto', node.rules()) == ["eth0"]
+        assert not await routes_for_neighbor(node)
+        assert await can_reach(guest, node.host.outside_address)
 
 
 @pytest.mark.parametrize(("other_user", "forwarding"), [(":", "0"), ("ip link add docker0 type bridge", "1")])
@@ -189,3 +241,20 @@ async def test_teardown_turns_forwarding_off_unless_another_program_may_need_it(
         teardown._remove_networks(node.settings)
         assert node.rules() == ""
         assert shell(node.host.inside, "sysctl -n net.ipv4.ip_forward") == forwarding
+
+
+@pytest.mark.parametrize(("first_start", "is_filtered"), [("new", True), ("on a router", False), ("by 0.8.0", False)])
+def test_first_start_decides_whatever_the_order_at_the_next_boot(first_start: str, is_filtered: bool) -> None:
+    with daemon(start=False) as node:
+        run(*node.inside("sysctl", f"net.ipv4.ip_forward={int(first_start == 'on a router')}"))
+        if first_start == "by 0.8.0":
+            (node.root / "networks").mkdir(parents=True)
+        node.start()
+        assert node.shoal("network", "create", "app").returncode == 0
+        node.stop()
+
+        (node.state / "network/forwarding.json").unlink()
+        run(*node.inside("sh", "-c", f"nft flush ruleset; sysctl net.ipv4.ip_forward={int(is_filtered)}"))
+        node.start()
+        assert node.shoal("network", "create", "other").returncode == 0
+        assert ("meta nfproto ipv4 drop" in run(*node.inside("nft", "list", "ruleset"))) == is_filtered

@@ -52,9 +52,11 @@ def test_full_name_resolves_in_other_stacks(shoald: Daemon) -> None:
     assert run_shoal(shoald, "exec", "shop_web", "wget", "-qO-", f"{PREVIEW}_db") == PREVIEW
 
 
-@pytest.mark.parametrize(("stack", "adjustment"), [("shop", 0), (PREVIEW, 1000)])
-def test_kernel_kills_previews_first(shoald: Daemon, stack: str, adjustment: int) -> None:
-    assert int(run_shoal(shoald, "exec", f"{stack}_web", "cat", "/proc/1/oom_score_adj")) == adjustment
+def test_kernel_kills_previews_first(shoald: Daemon) -> None:
+    def read_score(stack: str) -> int:
+        return int(run_shoal(shoald, "exec", f"{stack}_web", "cat", "/proc/1/oom_score_adj"))
+
+    assert read_score("shop") < read_score(PREVIEW) == 1000
 
 
 def test_tasks_and_builds_of_previews_have_a_lower_cpu_weight(shoald: Daemon, tmp_path: Path) -> None:

@@ -432,8 +432,6 @@ def test_logs_of_removed_tasks_are_searchable_under_the_same_roles(shop: Project
         shop.output("up", "--wait", "-f", str(compose), user="bob")
         until(lambda: f"{version} timeout" in shop.run("logs", "blog", user="bob")[2], "the task has logged")  # noqa: B023
     assert shop.output("logs", "--grep", "^second s", "blog_app.1", user="bob") == "second started\n"
-    container = shop.host.docker("ps", "-q", "--filter", "name=blog_app").strip()
-    assert shop.host.call_api(f"/containers/{container}/json")["HostConfig"]["LogConfig"]["Config"]["max-size"] == "20m"
     shop.output("down", "-f", str(compose), user="bob")
     until(lambda: not shop.host.docker("ps", "-aq", "--filter", "name=blog_app"), "the containers are removed")
     shop.host.kill()

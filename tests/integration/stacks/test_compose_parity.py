@@ -41,10 +41,7 @@ EXPECTED_STARTS = {
     "until-well": 2,
 }
 ROOT_OWNED_NOTE = "the files are read-only, and belong to root with mode 444"
-LOG_ROTATION_NOTE = "even if the service sets no `max-size`"
 KNOWN_DIFFERENCES = {
-    r"\S+ -logging: \{'Config': \{\}": LOG_ROTATION_NOTE,
-    r"\S+ [+]logging: .*'max-size': '20m'": LOG_ROTATION_NOTE,
     r"files [-+]path: /(file|run/secrets/(file|named)) regular file": ROOT_OWNED_NOTE,
     r"files [+]mount: /(inline|secret) ro": ROOT_OWNED_NOTE,
 }

@@ -99,6 +99,50 @@ volumes: {{data: {{}}}}
     assert containers_of(project.shoald, "web") == before
 
 
+def test_manual_job_runs_only_on_request_and_after_its_dependencies(project: Project) -> None:
+    job = 'image: busybox, volumes: ["data:/data"], triggers: {manual: true}'
+    text = f"""
+services:
+  web: {{{IDLE}, volumes: ["data:/data"]}}
+jobs:
+  prepare: {{{job}, command: [sh, -c, "echo prepare >>/data/log"]}}
+  seed: {{{job}, command: [sh, -c, "echo seed >>/data/log"], depends_on: [prepare]}}
+volumes: {{data: {{}}}}
+"""
+    project.deploy(text)
+    project.run("run", "-T", "seed")
+    project.deploy(text)
+    project.run("run", "-T", "--no-deps", "seed")
+
+    project.file.write_text(text.replace("echo prepare >>/data/log", "exit 7"))
+    result = project.shoald.shoal(*project.prefix, "run", "-T", "seed")
+    assert result.returncode == 7
+    assert "seed was not run" in result.stderr
+    assert project.run("exec", "-T", "web", "cat", "/data/log").split() == ["prepare", "seed", "seed"]
+
+
+def test_umask_applies_to_the_process_and_to_commands(project: Project) -> None:
+    command = '[sh, -c, "umask >/mask; exec sleep 100000"]'
+    text = f"services: {{web: {{image: busybox, stop_signal: SIGKILL, umask: 027, command: {command}, annotations: [a=b]}}}}"
+    project.deploy(text)
+    script = "until [ -s /mask ]; do sleep 0.1; done; cat /mask; umask"
+    assert project.run("exec", "-T", "-u", "1000:0", "web", "sh", "-c", script).split() == ["0027", "0027"]
+    assert project.shoald.docker("ps", "-q", "--filter=annotation=a=b").split() == containers_of(project.shoald, "web")
+    assert not project.shoald.docker("ps", "-q", "--filter=annotation=a=c")
+
+
+def test_service_without_its_name_as_alias_resolves_only_by_other_names(project: Project) -> None:
+    networks = "{default: {use_service_name_alias: false, aliases: [other]}}"
+    project.deploy(f"services: {{web: {{{IDLE}}}, db: {{{IDLE}, networks: {networks}}}}}")
+
+    def resolves(name: str) -> bool:
+        lookup = ("exec", "-T", "web", "nslookup", "-type=a", "-timeout=1", "-retry=1", f"{name}.")
+        return project.shoald.shoal(*project.prefix, *lookup).returncode == 0
+
+    until(lambda: resolves("other"), "the alias resolves")
+    assert not resolves("db")
+
+
 def test_container_name_and_socket_follow_a_task_to_a_worker(tmp_path: Path) -> None:
     text = f"""
 services:

@@ -55,12 +55,12 @@ def test_alert_and_its_resolution_are_each_sent_once(
     assert leader.shoal("notify", "test", "anna").stdout.endswith("the server responded: 250 kept\n")
 
     (sink.directory / "away").touch()
-    failed = leader.shoal("notify", "test", "ops")
-    assert (failed.returncode, "503 Service Unavailable: closed for /***" in failed.stderr) == (1, True)
     spec = {"ContainerSpec": {"Image": "localhost:1/nosuch"}, "RestartPolicy": {"Condition": "none"}}
     leader.call_api("/services/create", "POST", body={"Name": "web", "TaskTemplate": spec})
     until(lambda: "failing since" in receiver_statuses(leader)["ops"], "the delivery failure is reported", every=0.2)
     assert "notifications to ops have been failing since" in leader.shoal("doctor").stdout
+    failed = leader.shoal("notify", "test", "ops")
+    assert (failed.returncode, "503 Service Unavailable: closed for /***" in failed.stderr) == (1, True)
     (sink.directory / "away").unlink()
 
     def webhook_values(name: str) -> list[str]:

@@ -56,7 +56,7 @@ VOLATILE_FIELDS = {
     # The autoscaler clears its error once the node reports usage, and the canary loop rewrites its status message.
     "/services": {"AskedAt", "Scaling", "Message"},
     f"{CLUSTER_API}/balance": {"UnderWay"},
-    f"{CLUSTER_API}/stacks/blog": {"Trouble"},
+    f"{CLUSTER_API}/stacks/blog": {"Trouble", "Description"},  # the explanation of the role is not stored
     f"{CLUSTER_API}/volumes": {"Size", "Taken"},
 }
 

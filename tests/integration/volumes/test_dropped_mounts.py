@@ -50,6 +50,7 @@ def test_volume_is_deleted_once_the_replaced_container_is_removed(services: Serv
     request_deletion(services, "deleted")
     wait_for_earlier_deletions(services)
     assert "deleted" in list_volumes(services)
+    assert "removal pending" in services.daemon.shoal("volume", "ls", "--cluster").stdout
 
     assert services.daemon.shoal("rm", container).returncode == 0
     until(lambda: "deleted" not in list_volumes(services), "the volume is deleted")

@@ -10,10 +10,12 @@ import pytest
 from aiohttp import web
 
 from common.model import Cluster, Service, ServiceSpec, WebRoute
+from common.model.dashboard_domain import DashboardDomain
 from common.model.web import ProxyListenConfig
 from common.protocol.checkup import ERROR
 from common.protocol.wire import WebSettings
 from manager.dispatcher.proxy_config import cluster_probe_token
+from manager.findings.dashboard_domain import dashboard_domain_findings
 from manager.findings.verdict import ServiceAssessor
 from manager.state.status.problems import DNS
 from manager.store.base import PutObject
@@ -106,3 +108,27 @@ async def test_verdict_agrees_with_visitors(
             problems = ServiceAssessor(store.view(), checker).assess(shop).problems
             found = [(problem.level, remedy in problem.remedy) for problem in problems if problem.check == DNS]
             assert found == ([(ERROR, True)] if remedy else [])
+
+
+@pytest.mark.parametrize(("trusted", "status"), [([], 308), (["127.0.0.0/8"], 421)])
+async def test_dashboard_behind_a_decrypting_proxy_is_reported(tmp_path: Path, trusted: list[str], status: int) -> None:
+    checker = HostnameChecker(lambda _: [CDN_ADDRESS])
+    async with proxy_testbed(tmp_path) as testbed, open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(Cluster(id="c", dashboard_domain=DashboardDomain(hostname=HOST, id="d")))])
+        testbed.listen = ProxyListenConfig(addresses=[LOOPBACK_ADDRESS])
+        testbed.restart()
+        settings = WebSettings(probe_token=cluster_probe_token(store.view()), trusted=trusted, dashboard_hostname=HOST)
+        await testbed.set_services(needs=ProxyInputs(settings=settings))
+
+        for always_https in (False, True):
+            async with (
+                mock_cloudflare(tmp_path, "flexible", always_https=always_https),
+                client_pinned_to(CDN_ADDRESS) as visitor,
+            ):
+                await checker.check_hosts(store.view(), [HOST])
+                async with visitor.get(f"https://{HOST}/", allow_redirects=False) as page:
+                    assert page.status == status
+
+            (finding,) = dashboard_domain_findings(store.view(), checker)
+            assert finding.level == ERROR
+            assert "without the dashboard's server name" in finding.text

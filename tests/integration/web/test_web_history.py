@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from common.model import WebRoute
-from common.protocol.wire import NotableRequest, RouteSample
+from common.protocol.wire import NotableRequest, RequestFilter, RouteSample
 from common.web.request_history import add_route_samples
 from tests.harness.wait import eventually
 from tests.harness.webproxy import ProxyTestbed, proxy_testbed, service
@@ -50,7 +50,7 @@ async def expect_counts(testbed: ProxyTestbed, route: WebRoute, *, total: int, f
 
 
 def listed(testbed: ProxyTestbed) -> list[NotableRequest]:
-    return testbed.proxy.notable_requests.list_latest([SHOP.host, HELD.host])
+    return testbed.proxy.notable_requests.list_latest([SHOP.host, HELD.host], RequestFilter())
 
 
 async def test_slow_and_failed_requests_are_listed_once_without_secrets(tmp_path: Path) -> None:
@@ -118,3 +118,16 @@ async def test_requests_before_and_during_a_reload_are_counted(tmp_path: Path) -
         await expect_counts(testbed, HELD, total=2, failed=1, timed=2)
         totals = (await testbed.proxy.counters.count_since(marks))[HELD.host]
         assert (totals.total, totals.failed) == (2, 1)
+
+
+async def test_maintenance_pages_and_missing_tasks_do_not_count_as_load(tmp_path: Path) -> None:
+    closed = WebRoute(host="closed.internal", maintenance=True)
+    empty = WebRoute(host="empty.internal")
+    async with proxy_testbed(tmp_path) as testbed:
+        await testbed.set_services(service("shop", SHOP, closed), service("empty", empty, tasks=()))
+        counted = []
+        for route in (SHOP, closed, empty):
+            await testbed.get(f"https://{route.host}/status/500")
+            sample = await expect_counts(testbed, route, total=1, failed=1, timed=1)
+            counted.append(sum(sample.failures_by_minute.values()))
+        assert counted == [1, 0, 0]

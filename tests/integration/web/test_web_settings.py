@@ -128,17 +128,51 @@ async def test_trusted_proxies_supply_client_address(testbed: ProxyTestbed) -> N
     assert [received[f"x-forwarded-{name}"] for name in ("for", "proto", "port")] == ["9.9.9.9", "https", "443"]
     assert received["x-forwarded-host"] == "shop.example.com"
     assert (await testbed.get("http://shop.example.com/", *forwarded)).status == 308
-    public_host = ("-H", "X-Forwarded-Host: public.example")
-    trusted = await testbed.get(SHOP_URL, *forwarded, *public_host, outside=True)
-    assert trusted.echoed["headers"]["x-forwarded-host"] == "public.example"
-    untrusted = await testbed.get(SHOP_URL, *public_host)
-    assert untrusted.echoed["headers"]["x-forwarded-host"] == "shop.example.com"
     await testbed.set_services(
         endpoint, needs=ProxyInputs(settings=WebSettings(trusted=[proxy_network], proxy_protocol=True))
     )
     received = (await testbed.get(SHOP_URL, "--haproxy-protocol", outside=True)).echoed["headers"]
     assert received["x-forwarded-for"] == testbed.host.outside_address
     assert (await testbed.get(SHOP_URL)).echoed["headers"]["x-forwarded-for"] == LOOPBACK_ADDRESS
+
+
+async def receive_forwarding_headers(testbed: ProxyTestbed, *headers: str, outside: bool) -> dict[str, str]:
+    options = [option for header in headers for option in ("-H", header)]
+    received = (await testbed.get("http://shop.example.com/", *options, outside=outside)).echoed["headers"]
+    return {name.removeprefix("x-forwarded-"): value for name, value in received.items() if "forwarded" in name}
+
+
+async def test_trusted_proxy_supplies_only_address_scheme_and_named_headers(testbed: ProxyTestbed) -> None:
+    endpoint = service("s1", WebRoute(host="shop.example.com", tls="both"))
+    trusted = [f"{testbed.host.outside_address}/32"]
+    sent = (
+        *("X-Forwarded-For: 9.9.9.9", "X-Forwarded-Proto: https", "X-Forwarded-Host: forged.example"),
+        *("X-Forwarded-Host: public.example", "X-Forwarded-Port: 1", "X-Forwarded-User: Doe, Jo %[src]"),
+        *("X-Forwarded-Prefix: /forged", "Forwarded: host=forged.example"),
+    )
+    expected = {"for": "9.9.9.9", "proto": "https", "host": "shop.example.com", "port": "443"}
+    await testbed.set_services(endpoint, needs=ProxyInputs(settings=WebSettings(trusted=trusted)))
+    assert await receive_forwarding_headers(testbed, *sent, outside=True) == expected
+    with_port = await receive_forwarding_headers(testbed, *sent, "Host: shop.example.com:8443", outside=True)
+    assert with_port == expected | {"host": "shop.example.com:8443", "port": "8443"}
+
+    names = ["X-Forwarded-Host", "X-Forwarded-User", "X-Forwarded-A)\n  http-request deny"]
+    settings = WebSettings(trusted=trusted, trusted_headers=names)
+    await testbed.set_services(endpoint, needs=ProxyInputs(settings=settings))
+    named = {"host": "public.example", "user": "Doe, Jo %[src]"}
+    assert await receive_forwarding_headers(testbed, *sent, outside=True) == expected | named
+    assert await receive_forwarding_headers(testbed, *sent[:2], outside=True) == expected
+    untrusted = {"for": LOOPBACK_ADDRESS, "proto": "http", "host": "shop.example.com", "port": "80"}
+    assert await receive_forwarding_headers(testbed, *sent, outside=False) == untrusted
+
+
+async def test_each_visitor_on_a_trusted_proxys_connection_has_its_own_address(testbed: ProxyTestbed) -> None:
+    inputs = ProxyInputs(settings=WebSettings(trusted=[f"{LOOPBACK_ADDRESS}/32"]))
+    await testbed.set_services(service("s1", WebRoute(host="shop.example.com")), needs=inputs)
+    async with client_pinned_to(LOOPBACK_ADDRESS) as front_proxy:
+        for visitor in ("192.0.2.1", "192.0.2.2"):
+            response = await front_proxy.get(SHOP_URL, headers={"X-Forwarded-For": visitor})
+            assert (await response.json())["headers"]["x-forwarded-for"] == visitor
 
 
 async def test_localhost_routes_are_hidden_from_remote_clients(testbed: ProxyTestbed) -> None:
@@ -309,7 +343,9 @@ async def test_forward_auth_delegates_access_to_login_service(testbed: ProxyTest
         service("s1", WebRoute(host="shop.example.com", login="https://login.example.com/verify")),
         service("s2", WebRoute(host="login.example.com"), tasks=TASK_ADDRESSES[1:]),
         service("s3", WebRoute(host="away.example.com", login=f"http://{LOOPBACK_ADDRESS}:1/")),
-        needs=ProxyInputs(settings=WebSettings(trusted=[f"{testbed.host.outside_address}/32"])),
+        needs=ProxyInputs(
+            settings=WebSettings(trusted=[f"{testbed.host.outside_address}/32"], trusted_headers=["X-Forwarded-Host"])
+        ),
     )
     refused = await testbed.get(SHOP_URL, "-H", "Remote-User: root")
     assert (refused.status, refused.headers["location"]) == (

@@ -102,6 +102,7 @@ READ_ONLY_COMMANDS = (
     "volume snapshots {target}",
     "volume target key {target}",
     "volume target ls",
+    "web hostnames {service}",
     "web ls",
     "web requests",
     "web trust --print",

@@ -221,7 +221,8 @@ async def reclaim_disk_space(setup: Setup) -> None:
     monitor = create_bare(
         DiskPressureMonitor,
         _pressure=create_set_event(),
-        _can_reclaim=True,
+        _got_worse=asyncio.Event(),
+        can_reclaim=True,
         _min_free=Mock(resolve=lambda size: 1),
         _check_disk=lambda: Mock(f_blocks=1, f_frsize=1, f_bavail=0),
         _reclaimers=[setup.step()],

@@ -11,6 +11,7 @@ import structlog
 from tests.simulation.sequences.consent import checking_cluster
 from tests.simulation.sequences.generate import count_steps, generate_steps, has_previews
 from tests.simulation.sequences.generate_names import generate_name_steps
+from tests.simulation.sequences.generate_roles import generate_role_steps
 from tests.simulation.sequences.invariants import APPLIED, list_invariants
 from tests.simulation.sequences.real import lab_cluster
 from tests.simulation.sequences.runner import run_steps, shrink_steps
@@ -29,6 +30,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--lab", action="store_true", help="use three real nodes instead of virtual time")
     parser.add_argument("--previews", action="store_true", help="skip the seeds that have no preview environments")
     parser.add_argument("--names", action="store_true", help="run only deploy users and admins on shared networks")
+    parser.add_argument("--roles", action="store_true", help="run only the steps that try the limits of each role")
     parser.add_argument("--replay", metavar="STEPS", help="run these steps, separated by semicolons")
     parser.add_argument("--shrink", action="store_true", help="shorten the sequences that fail in virtual time")
     parser.add_argument("--verbose", action="store_true", help="print each step and command")
@@ -77,6 +79,8 @@ def main() -> int:
             seed += 1
         if options.names:
             steps = generate_name_steps(seed, options.length)
+        elif options.roles:
+            steps = generate_role_steps(seed, options.length)
         else:
             steps = generate_steps(seed, options.length, is_virtual=not options.lab)
         failures += not check_sequence(f"seed {seed}", steps, options)
@@ -84,7 +88,7 @@ def main() -> int:
         seed += 1
     unused = report_invariants()
     print(f"{total} steps from seeds {options.seed} to {seed - 1}: {failures} sequences with a violation")
-    if unused and total >= LONG_RUN and not (options.lab or options.previews or options.names):
+    if unused and total >= LONG_RUN and not (options.lab or options.previews or options.names or options.roles):
         print(f"these invariants never applied: {', '.join(unused)}")
         return 1
     return int(failures > 0)

@@ -9,6 +9,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
+from tests.simulation.sequences.checks import CLUSTER
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.target import Result, Target
 from tests.simulation.sequences.user import StackUser
@@ -106,10 +107,11 @@ class CheckoutSteps:
             user.is_acceptable(result) and "nother checkout" not in result.output, "own-edit-reverts", result.output
         )
         user.check_up(result)
+        if renamed == "directory":
+            user.do_up()  # only the checkout's ID links the two directories, so this must precede the loss of .git
 
-        user.do_edit(
-            "env", "next"
-        )  # without .git, this is another checkout, which must not undo the edit after a rollback
+        # Without .git, this is another checkout, which must not undo the edit after a rollback.
+        user.do_edit("env", "next")
         self._leave_git()
 
     @contextmanager
@@ -144,7 +146,7 @@ class CheckoutSteps:
 
     def _deploy_elsewhere(self, other: str, *, has_env_files: bool) -> Result:
         if other == "followed":
-            return self._user.push()
+            return self._push_to_origin()
         with TemporaryDirectory(dir=self._user.directory.parent) as name:
             clone = Path(name)
             run_git(self._user.directory, "clone", "--template=", ".", name)
@@ -153,6 +155,14 @@ class CheckoutSteps:
             if has_env_files:
                 _write_env_files(clone, "development")
             return self._user.shoal("up", "--wait", directory=clone, may_stop=True)
+
+    def _push_to_origin(self) -> Result:
+        """Without a remote, the laptop would be another project, which cannot rename the repository's services."""
+        user = self._user
+        result = user.push()
+        url = self._target.get(f"{CLUSTER}/stacks/{user.file.stack}")["Follow"]["URL"]
+        run_git(user.directory, "config", "remote.origin.url", url)
+        return result
 
     def _rotate_secret_file(self) -> None:
         user = self._user

@@ -21,9 +21,11 @@ from common.protocol.content_transfer import (
     encode_bitmap,
 )
 from common.protocol.project_files_api import FIND_DIRECTORIES_PATH
+from common.protocol.wire import LoadReport, MetricRequest
 from manager.api.routes import routes
 from manager.api.server import create_local_app
 from manager.context import Context
+from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.stacks.volumes.volume_restore import begin_restore
@@ -31,7 +33,9 @@ from manager.web_dns import HostnameChecker
 from tests.simulation.sequences.builder import SimulatedBuilder
 from tests.simulation.sequences.data_project import DATA_STACK
 from tests.simulation.sequences.docker import SimulatedDocker
+from tests.simulation.sequences.tags import SimulatedTags
 from tests.simulation.sequences.world import NODES, VAULT, World
+from worker.agent.status.hostname_lists import HostnameListReader
 
 INFO = {
     "Name": NODES[0],
@@ -72,6 +76,21 @@ class _SimulatedStore:
 class _OfflineHostnameChecker(HostnameChecker):
     async def refresh(self, view, hosts) -> None:
         """Resolve no names, because the simulated nodes have no network."""
+
+
+class _ListingDispatcher(Dispatcher):
+    """Stands in for the nodes in polls of `hostnames_from`. They respond to no other query."""
+
+    def __init__(self, store: _SimulatedStore, reader: HostnameListReader) -> None:
+        super().__init__(store)
+        self._reader = reader
+
+    async def query_loads(self, requests):
+        return {
+            node_id: LoadReport(id="", at=0, hostname_list=await self._reader.read(request.hostname_list))
+            for node_id, request in requests.items()
+            if request.hostname_list
+        }
 
 
 class _SingleThreadLoop(asyncio.SelectorEventLoop):
@@ -123,6 +142,7 @@ class SimulatedDaemon:
         self._world = world
         self.docker = SimulatedDocker(world)
         self.is_responding = False
+        self.hostname_list = ""  # what every task returns for `hostnames_from`
         self._responses: dict[bytes, bytes] = {}
         self._responses_at = world.now
         self._loop = _SingleThreadLoop()
@@ -131,10 +151,12 @@ class SimulatedDaemon:
     async def _start(self) -> None:
         store = _SimulatedStore(self._world)
         group = StandaloneConsensusGroup(NODES[0])
+        dispatcher = _ListingDispatcher(store, HostnameListReader(self._fetch_hostname_list))
         context = Context(
-            store, Dispatcher(store), VAULT, group, NODES[0], ["10.0.0.0/8"], hostname_checker=_OfflineHostnameChecker()
+            store, dispatcher, VAULT, group, NODES[0], ["10.0.0.0/8"], hostname_checker=_OfflineHostnameChecker()
         )
         self.builder = SimulatedBuilder(context)
+        self.tags = SimulatedTags(context)
         own = [
             web.get("/info", self._describe_node),
             web.get("/shoal/v1/cluster/web/ready", _respond_with({})),
@@ -151,9 +173,14 @@ class SimulatedDaemon:
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
             *self.builder.routes(),
             *self.docker.routes(),
+            *self.tags.routes(),
+            *WebSettingsApi(context).routes(),
         ]
-        self._runner = web.AppRunner(create_local_app([*own, *routes(context)], store), access_log=None)
+        self._runner = web.AppRunner(create_local_app([*own, *routes(context)], store, VAULT), access_log=None)
         await self._runner.setup()
+
+    async def _fetch_hostname_list(self, request: MetricRequest) -> str:
+        return self.hostname_list
 
     async def _describe_node(self, request: web.Request) -> web.Response:
         registry = INFO["RegistryConfig"] | {"Confined": current_caller().role == DEPLOY}
@@ -212,7 +239,7 @@ class SimulatedDaemon:
             self._responses.clear()
         if request not in self._responses:
             self.is_responding = True
-            completed = self.builder.add_platforms(self.docker.add_survey(request))
+            completed = self.tags.add_digests(self.builder.add_platforms(self.docker.add_survey(request)))
             self._responses[request] = self._loop.run_until_complete(self._exchange(completed))
             self.is_responding = False
         return self._responses[request]

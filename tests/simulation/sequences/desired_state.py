@@ -5,9 +5,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.model import Preview, Service, Stack, StackVariables
+from common.auth.caller import DEPLOY
+from common.model import GitOpsSource, Preview, Service, Stack, StackVariables
 from common.one_off import ONE_OFF_LABEL
 from manager.state.lookup import stack_name_of
+from manager.state.tasks.specs import normalize_service_spec
 from manager.state.volumes.volume_restores import active_restores
 from manager.state.web.maintenance import apply_maintenance
 from manager.store.base import StoreView
@@ -50,7 +52,7 @@ class DesiredState:
         for stack in self._stacks:
             aspects[stack.spec.name, "revisions"] = [(each.number, each.project) for each in stack.revisions]
             aspects[stack.spec.name, "project files"] = {name: each.image for name, each in stack.files.items()}
-            aspects[stack.spec.name, "followed repository"] = stack.follow
+            aspects[stack.spec.name, "followed repository"] = _with_final_role(stack.follow)
         return {key: value for key, value in aspects.items() if value}
 
 
@@ -81,6 +83,11 @@ class StateChange(NamedTuple):
                 yield Difference(container.stack, container.role, aspect)
 
 
+def _with_final_role(follow: GitOpsSource | None) -> GitOpsSource | None:
+    """Any commit can confine a follow from an earlier release. role_steps.py checks when it does."""
+    return follow and replace(follow, role=follow.role or DEPLOY)
+
+
 def _changed_keys(old: dict, new: dict) -> list:
     return [key for key in old | new if old.get(key) != new.get(key)]
 
@@ -97,7 +104,8 @@ def _compare_services(old: Service | None, new: Service | None) -> list[str]:
 
 
 def _service_aspects(service: Service) -> dict[str, object]:
-    template = service.spec.task_template
+    spec = normalize_service_spec(service.spec)  # as in Swarm, a client sends back the defaults that the API shows
+    template = spec.task_template
     container = template.container_spec
     literal = {entry for entry in container.env if entry.startswith(_LITERAL_ENTRIES)}
     other_settings = replace(template, container_spec=replace(container, image="", env=sorted(literal)), force_update=0)
@@ -108,5 +116,5 @@ def _service_aspects(service: Service) -> dict[str, object]:
         "image": container.image,
         "restart": template.force_update,
         "uses of variables": {*container.env} - literal,
-        "settings": replace(service.spec, mode=None, labels=labels, task_template=other_settings),
+        "settings": replace(spec, mode=None, labels=labels, task_template=other_settings),
     }

@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from common.model import Service
+from common.model import Cluster, Service
 from common.web.service_routes import explicit_web_routes, route_hostnames
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import REPOSITORY
@@ -17,6 +17,7 @@ from tests.simulation.sequences.virtual import VirtualCluster
 DOMAIN_STACK = "portal"
 SETTLE_TIME = 60  # seconds
 HOSTNAMES = ("shoal.example.com", "other.example.com")
+TRUSTED_HEADERS = {"none": [], "host": ["X-Forwarded-Host"], "two": ["X-Forwarded-Port", "X-Forwarded-Prefix"]}
 CLAIMS = {
     "none": {},
     "route": {"x-shoal": {"web": "Shoal.example.com:80"}},
@@ -34,6 +35,7 @@ class DomainSteps:
         self._directory = directory
         self._log = log
         self._hostname = ""
+        self._trusted_headers: list[str] | None = None  # until a step sets them
 
     def do_domain_enable(self, hostname: str) -> None:
         is_free = not self._list_claims(hostname)
@@ -54,13 +56,28 @@ class DomainSteps:
         (self._directory / "compose.yaml").write_text(json.dumps(document))
         result = self._shoal("up", "-d")
         is_reserved = self._hostname and claim not in ("none", "wildcard") and "for the dashboard" in result.output
-        require(result.code == 0 or is_reserved, "only-reserved-claim-is-refused", result.output)
+        is_proxy_port = "ports" in CLAIMS[claim] and any(
+            f"in use by the proxy for service '{name}'" in result.output for name in self._list_routed_neighbors()
+        )
+        require(result.code == 0 or is_reserved or is_proxy_port, "only-reserved-claim-is-refused", result.output)
 
     def do_domain_rollback(self, scope: str) -> None:
         """Roll back the "stack" or its "service", which may be refused."""
         self._shoal(*(("rollback",) if scope == "stack" else ("service", "rollback", f"{DOMAIN_STACK}_app")))
 
+    def do_domain_trust(self, choice: str) -> None:
+        """Replace the headers that the load balancer in front of the domain supplies."""
+        before = self._running_task_ids()
+        flags = [f"--trusted-header={name}" for name in TRUSTED_HEADERS[choice] or [""]]
+        result = self._shoal("web", "update", "--trusted=10.1.0.0/16", *flags)
+        require(result.code == 0, "headers-are-trusted", result.output)
+        require(self._running_task_ids() == before, "domain-restarts-nothing", flags)
+        self._trusted_headers = TRUSTED_HEADERS[choice]
+
     def check_after_any_step(self) -> None:
+        if self._trusted_headers is not None:
+            (cluster,) = self._target.world.view.all(Cluster)
+            require(cluster.web.trusted_headers == self._trusted_headers, "trusted-headers-are-kept", cluster.web)
         if self._hostname:
             claims = self._list_claims(self._hostname)
             require(not claims, "domain-is-exclusive", claims)
@@ -73,6 +90,11 @@ class DomainSteps:
             if has_port or hostname in route_hostnames(explicit_web_routes(service.spec)):
                 claims.append(service.spec.name)
         return claims
+
+    def _list_routed_neighbors(self) -> list[str]:
+        """Return the services of other stacks that have a route, for which the proxy needs ports 80 and 443."""
+        specs = (service.spec for service in self._target.world.view.all(Service))
+        return [spec.name for spec in specs if spec.name != f"{DOMAIN_STACK}_app" and explicit_web_routes(spec)]
 
     def _change_domain(self, *arguments: str) -> Result:
         before = self._running_task_ids()

@@ -70,7 +70,7 @@ class FollowSteps:
         results: list[Result] = []
 
         user.do_edit("release", "next")
-        synced = user.push(Disturbance(float(seconds), lambda: results.append(user.shoal("stack", "cancel"))))
+        synced = user.push_once(Disturbance(float(seconds), lambda: results.append(user.shoal("stack", "cancel"))))
         if results and results[0].code == 0:
             self._call_webhook()
             self._target.wait(60)

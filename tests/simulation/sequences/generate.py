@@ -2,9 +2,12 @@
 
 from random import Random
 
-from tests.simulation.sequences.domain_steps import CLAIMS, HOSTNAMES
+from tests.simulation.sequences.domain_steps import CLAIMS, HOSTNAMES, TRUSTED_HEADERS
 from tests.simulation.sequences.generate_names import generate_name_steps
 from tests.simulation.sequences.generate_previews import PreviewGenerator
+from tests.simulation.sequences.generate_roles import choose_attempt, generate_role_steps
+from tests.simulation.sequences.listing_steps import BAD_REPLIES, LISTS
+from tests.simulation.sequences.project import STACKS
 
 EDITS = {  # each field's weight and values
     "release": (8, "next"),
@@ -29,6 +32,14 @@ EDITS = {  # each field's weight and values
     "network": (0.5, "default back"),
     "depends": (0.5, "yes yes no restart"),
 }
+STALE_CONFIRMATIONS = (
+    "edit deploy",
+    "edit variable",
+    "apply deploy",
+    "apply variable",
+    "rollback deploy",
+    "update deploy",
+)
 FAULTS = {
     "web-crash": 2,
     "web-unhealthy": 1,
@@ -110,7 +121,7 @@ MOVING_ACTIONS = ("drain", "move", "replace-node", "join-volumes")  # a worker w
 
 def count_steps(steps: list[str]) -> int:
     """Count the steps that reach the cluster."""
-    return sum(not step.startswith(("edit", "name-edit", "switch")) for step in steps)
+    return sum(not step.startswith(("edit", "name-edit", "switch", "clone")) for step in steps)
 
 
 def has_previews(seed: int) -> bool:
@@ -128,6 +139,8 @@ def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[s
         return generate_name_steps(seed, length)
     if is_virtual and seed % 47 == 24:
         return generate_domain_steps(seed, length)
+    if is_virtual and seed % 59 >= 51:
+        return generate_role_steps(seed, length)
     return _Generator(seed, is_virtual).generate(length)
 
 
@@ -160,6 +173,9 @@ def generate_data_steps(seed: int, length: int) -> list[str]:
             f"shutdown {random.randrange(3)} 25": 0.5,
         }
         steps += random.choices([*weights], [*weights.values()])
+    if seed % 2:
+        upgrade = f"image-upgrade {random.choice(('db', 'worker'))} {random.choice(('up', 'rollback', 'same'))}"
+        steps.insert(random.randint(1, len(steps)), upgrade)
     return steps
 
 
@@ -204,18 +220,22 @@ def generate_sidecar_steps(seed: int, length: int) -> list[str]:
 
 
 def generate_domain_steps(seed: int, length: int) -> list[str]:
-    """Return steps of domain_steps.py."""
+    """Return steps of domain_steps.py and listing_steps.py."""
     random = Random(seed)
-    steps: list[str] = []
-    while len(steps) < length:
+    steps = [f"domain-enable {random.choice(HOSTNAMES)}"] if seed % 2 else []  # a claim often prevents it later
+    while len(steps) < length - 1:
         weights = {
             f"domain-claim {random.choice([*CLAIMS])}": 5,
             f"domain-enable {random.choice(HOSTNAMES)}": 3,
             "domain-disable": 1.5,
+            f"listing-up {random.choice(('on', 'on', 'on', 'off'))}": 3,
+            f"listing-reply {random.choice([*LISTS, 'claimed', *BAD_REPLIES])}": 5,
+            f"listing-{random.choice(('rollback', 'leader', 'down'))}": 1.5,
+            f"domain-trust {random.choice([*TRUSTED_HEADERS])}": 1.5,
             f"domain-rollback {random.choice(('stack', 'service'))}": 3,
         }
         steps += random.choices([*weights], [*weights.values()])
-    return steps
+    return [*steps, "domain-disable"]
 
 
 class _Generator:
@@ -229,6 +249,7 @@ class _Generator:
         self._stops_slowly = is_virtual and seed % 11 == 4
         self._imports = is_virtual and seed % 11 in (1, 6)
         self._upgrades = is_virtual and seed % 11 in (2, 9)
+        self._has_local_files = seed % 29 in (20, 25)  # chance alone leaves some long runs without them
         self._uses_editor = is_virtual and seed % 13 in (8, 11)
         self._uploads = is_virtual and seed % 31 >= 22
         self._watches = is_virtual and seed % 13 in (4, 9)
@@ -238,6 +259,7 @@ class _Generator:
         self._random = Random(seed)
         self._upload_random = Random(f"upload {seed}")  # separate, so that uploads leave the other steps as they are
         self._strict_random = Random(f"strict {seed}") if seed % 7 in (1, 4) else None
+        self._viewer_random = Random(f"viewer {seed}") if is_virtual and seed % 61 >= 45 else None
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
 
     def generate(self, length: int) -> list[str]:
@@ -248,12 +270,14 @@ class _Generator:
 
         steps = [self._edit(field) for field in self._fields if self._choose(True, False)]
         steps.append(f"edit job {self._choose('no', 'no', 'no', 'yes')}")  # a service's mode cannot change later
+        if self._follows and self._is_virtual:
+            steps.append("clone")
         if self._has_local_data:
             steps.append(f"edit storage {self._choose('host', 'anonymous')}")
         elif self._reads_host_path:
             steps.append("edit storage readonly")
         if self._stops_slowly:
-            steps.append("edit slow_stops yes")
+            steps += ["edit slow_stops yes", "edit worker worker", "edit uploads none"]  # a writer gets no overlap
         if self._has_proxy:
             steps.append("edit proxy proxy")
         if self._builds:
@@ -266,16 +290,23 @@ class _Generator:
             steps.append("upgrade")
         else:
             steps.append("up")
+        if self._stops_slowly:
+            steps += ["edit release next", "up"]  # chance alone rarely replaces a task that is busy
         self._extend(steps, weights, length - 2, self._previews)
+        if self._has_local_files:
+            steps.append("checkouts local colleague 1")
         if self._uploads:
             self._insert_uploads(steps)
         if self._strict_random:
             self._insert_lenient_period(steps, self._strict_random)
+        if self._viewer_random:
+            self._insert_attempts(steps, self._viewer_random)
         if self._builds:
             command = self._choose("run", "publish", "create", "no-build", "up")
             steps.append(self._choose(f"foreign-build {command}", f"staging-build {command}", "abandoned-build"))
         if self._uses_editor:
             steps.append(f"dashboard-edit {self._choose(1, 2, 3)}")
+            steps.append(f"stale-confirmation {self._choose(*STALE_CONFIRMATIONS)}")
         if self._watches:
             steps.append(f"watch {self._choose('nothing', 'scale', 'constrain')}")
         if self._builds:
@@ -290,6 +321,11 @@ class _Generator:
         if self._previews:
             steps.append("preview-expire")
         return [*steps, "heal", "down"]
+
+    def _insert_attempts(self, steps: list[str], random: Random) -> None:
+        first = steps.index("upgrade" if self._upgrades else "up") + 1
+        for _ in range(3):
+            steps.insert(random.randint(first, len(steps)), choose_attempt(random, STACKS))
 
     def _insert_uploads(self, steps: list[str]) -> None:
         random = self._upload_random

@@ -40,4 +40,6 @@ class Intents:
                 return True
 
         sources = {"anonymous": "", "database": f"{file.stack}_{file.volume}"}
-        return file.storage in sources and self._extra_source not in (None, sources[file.storage])
+        if "worker" not in file.names or file.storage not in sources:
+            return False
+        return self._extra_source not in (None, sources[file.storage])

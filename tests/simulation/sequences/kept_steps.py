@@ -16,6 +16,7 @@ class KeptSteps:
     def do_spike(self, then: str) -> None:
         """Scale the site and add a route. Then "release", "rollback", or "fail" a release that starts later or "meanwhile"."""
         user = self._user
+        user.do_heal()  # a `service rollback` may have restored an earlier spike, which only a declared count ends
         user.file = user.file.edit("declares_replicas", "no").edit("replicas", "1").edit("canary", "no")
         user.do_heal()
         if not user.checks.is_settled() or not user.file.is_guarded:

@@ -112,13 +112,14 @@ class NameSteps:
             self._target.wait(3 * SETTLE_TIME)
 
     def do_name_commit(self, stack: str, who: str) -> None:
-        """Follow a repository for one commit, with or without --user."""
+        """Follow a repository for one commit, with --user or --admin."""
         with self._checked(stack, may_publish=who == "admin"):
             url = self._target.push(stack, {"compose.yaml": self._files[stack].format()})
-            user = ("--user", stack) if who == "user" else ()
+            user = ("--user", stack) if who == "user" else ("--admin",)
             result = self._shoal(stack, "admin", "stack", "follow", "--every=24h", *user, url)
             if who == "admin":  # after a user's change, commits have the deploy role until then
                 self._shoal(stack, "admin", "stack", "sync", "--approve", stack)
+                self._shoal(stack, "admin", "stack", "sync", "--force", stack)
             self._target.wait(SETTLE_TIME)
             self._shoal(stack, "admin", "stack", "follow", "--stop", stack)
             require(result.code == 0, "shared-network-deploy-succeeds", result.output)

@@ -51,7 +51,7 @@ class ReferenceSteps:
         before = user.deployed()["web"]["Spec"]
 
         url = self._target.push(user.file.stack, user.file.files() | {file.name: file.read_text()})
-        user.shoal("stack", "follow", "--every", "24h", url)
+        user.follow(url)
         result = user.shoal("stack", "sync")
         is_kept = before == user.deployed()["web"]["Spec"]
         is_used = f"WEB_KEY={value}" in before["TaskTemplate"]["ContainerSpec"]["Env"]  # unless web.env is imported

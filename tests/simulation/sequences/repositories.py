@@ -13,16 +13,21 @@ from msgspec.structs import replace
 
 from cli.api.client import DaemonClient
 from cli.follow.checkout import deploy_checkout
-from common.auth.caller import DAEMON, Caller
+from common.auth.caller import Caller
 from common.model import Stack
 from manager.stacks.gitops.build_log import BuildLog
 from manager.stacks.gitops.builds import find_attempt, finish_attempt, queue_commit, start_attempt, with_build
-from manager.stacks.gitops.gitops import find_build_caller, read_variables_version
+from manager.stacks.gitops.commit_role import list_commit_callers
+from manager.stacks.gitops.gitops import read_variables_version
 from manager.store.base import PutObject
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.world import VAULT, World
 
 BUILD_TIME = timedelta(seconds=6)
+
+
+def repository_url(stack: str) -> str:
+    return f"https://git.example/{stack}.git"
 
 
 class _Attempt(NamedTuple):
@@ -47,7 +52,7 @@ class VirtualRepositories:
         commit = f"{len(self._commits):012x}"
         self._commits[commit] = files
         self._heads[stack] = commit
-        return f"https://git.example/{stack}.git"
+        return repository_url(stack)
 
     def advance(self) -> None:
         for stack in [*self._world.view.all(Stack)]:
@@ -76,7 +81,10 @@ class VirtualRepositories:
         return stack
 
     def _finish(self, attempt: _Attempt) -> None:
-        events = self._deploy(attempt)
+        for caller in list_commit_callers(self._world.view, attempt.stack):
+            events = self._deploy(attempt, caller)
+            if not any(event.get("Error") for event in events):
+                break
         error = "".join(event.get("Error", "") for event in events)
         stack = self._world.view.get(Stack, attempt.stack.id)
         is_newest = stack and stack.latest_build.number == attempt.stack.latest_build.number
@@ -85,13 +93,14 @@ class VirtualRepositories:
         if build := find_attempt(stack, attempt.id):
             log = BuildLog(VAULT, stack.id, build)
             log.append(error)
-            stack = with_build(stack, replace(log.store_in(build), finished_at=self._world.now))
+            code = "".join(event.get("ErrorCode", "") for event in events)
+            stack = with_build(stack, replace(log.store_in(build), finished_at=self._world.now, error_code=code))
             version = read_variables_version(self._world.view, stack)
             is_blocked = any(event.get("IsBlocked") for event in events)
             finished = finish_attempt(stack, attempt.id, error, self._world.now, version, is_blocked=is_blocked)
             self._world.commit(PutObject(finished))
 
-    def _deploy(self, attempt: _Attempt) -> list[dict]:
+    def _deploy(self, attempt: _Attempt, caller: Caller) -> list[dict]:
         """Deploy a fresh checkout, and return its events."""
         commit = attempt.stack.latest_build.source.commit
         follow = attempt.stack.follow
@@ -100,9 +109,10 @@ class VirtualRepositories:
             "path": follow.path,
             "explicit_path": follow.explicit_path,
             "credentials": {},
+            "verifies_builds": caller.is_repository and not follow.role,
             "confirmed_commit": attempt.stack.latest_build.confirmed_commit,
         }
-        client = self._connect_as(find_build_caller(self._world.view, attempt.stack) if follow.user else DAEMON)
+        client = self._connect_as(caller)
         events = io.StringIO()
         with TemporaryDirectory(dir="/dev/shm") as checkout, chdir(checkout):
             for name, text in self._commits[commit].items():

@@ -21,6 +21,7 @@ from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.job_steps import JOB_STACK, JobSteps
 from tests.simulation.sequences.kept_steps import KeptSteps
+from tests.simulation.sequences.listing_steps import LISTING_STACK, ListingSteps
 from tests.simulation.sequences.name_steps import NameSteps
 from tests.simulation.sequences.overlap_steps import OverlapSteps
 from tests.simulation.sequences.plan_steps import PlanSteps
@@ -28,10 +29,12 @@ from tests.simulation.sequences.preview_steps import PreviewSteps
 from tests.simulation.sequences.project import STACKS
 from tests.simulation.sequences.reference_steps import ReferenceSteps
 from tests.simulation.sequences.removal_steps import RemovalSteps
+from tests.simulation.sequences.role_steps import RoleSteps
 from tests.simulation.sequences.rotation_steps import RotationSteps
 from tests.simulation.sequences.schedule_steps import ScheduleSteps
 from tests.simulation.sequences.sidecar_steps import SIDECAR_STACK, SidecarSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
+from tests.simulation.sequences.upgrade_steps import UpgradeSteps
 from tests.simulation.sequences.upload_steps import UploadSteps
 from tests.simulation.sequences.user import StackUser
 from tests.simulation.sequences.virtual import VirtualCluster
@@ -52,6 +55,7 @@ STEP_GROUPS = (
     RemovalSteps,
     RotationSteps,
     ScheduleSteps,
+    UpgradeSteps,
     UploadSteps,
     WatchSteps,
 )
@@ -74,12 +78,16 @@ class SequenceRunner:
         self._previews = None
         self._names = None
         self._domain = None
+        self._listing = None
+        self._roles = None
         if isinstance(target, VirtualCluster):
             self._data_steps = DataSteps(target, directory / DATA_STACK, log)
             self._job_steps = JobSteps(target, directory / JOB_STACK, log)
             self._sidecars = SidecarSteps(target, directory / SIDECAR_STACK, log)
             self._names = NameSteps(target, directory / "names", log)
             self._domain = DomainSteps(target, directory / DOMAIN_STACK, log)
+            self._listing = ListingSteps(target, directory / LISTING_STACK, log)
+            self._roles = RoleSteps(target, directory / "roles", log)
             self._previews = PreviewSteps(target, self._users[0], log)
 
     def run_step(self, step: str) -> None:
@@ -98,11 +106,13 @@ class SequenceRunner:
                 self._previews,
                 self._names,
                 self._domain,
+                self._listing,
+                self._roles,
                 *groups,
             )
             if hasattr(owner, method)
         ]
-        if name in ("edit", "name-edit", "switch"):
+        if name in ("edit", "name-edit", "switch", "clone"):
             action(*arguments)
             return
 
@@ -117,6 +127,8 @@ class SequenceRunner:
             self._sidecars.check_after_any_step()
         if self._domain:
             self._domain.check_after_any_step()
+        if self._listing:
+            self._listing.check_after_any_step()
         outages = self._target.take_outages()
         if outages and name not in ("crash", "docker-stop", "reboot", "partition"):
             for user in serving:
@@ -160,6 +172,10 @@ class SequenceRunner:
             user.checks.allow_replication_lag()
 
     # The remaining steps exist only in virtual time.
+
+    def do_clone(self) -> None:
+        """Make the users' files and their commits one project, so that each can rename or remove the other's services."""
+        self._target.cloned_stacks.update(STACKS)
 
     def do_shutdown_manager(self, number: str, seconds: str) -> None:
         """Reboot a node cleanly, as if it were the only manager."""

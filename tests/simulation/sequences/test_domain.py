@@ -10,6 +10,12 @@ pytestmark = pytest.mark.long
 
 ENABLE = "domain-enable shoal.example.com"
 BUGS = {
+    "manager.loops.listed_hostnames.describe_unavailable_hostname": (
+        "listing-up on; listing-reply claimed; listing-reply blank; listing-up on; listing-leader; "
+        f"domain-claim wildcard; domain-claim none; {ENABLE}; listing-up off; listing-rollback; "
+        "listing-reply claimed; listing-down",
+        "unclaimed-listed-names-are-served",
+    ),
     "manager.validation.web.check_dashboard_hostname_unclaimed": (
         f"domain-claim redirect; domain-claim none; {ENABLE}; domain-rollback stack",
         "domain-is-exclusive",
@@ -28,6 +34,10 @@ BUGS = {
 @pytest.mark.parametrize("seed", range(2))
 def test_seeded_sequence_violates_no_invariant(seed: int) -> None:
     run_steps(generate_domain_steps(seed, 25), log=print)
+
+
+def test_route_of_another_stack_reserves_the_ports() -> None:
+    run_steps(["listing-up on", "domain-claim ingress", "listing-down", "domain-claim ingress"], log=print)
 
 
 def test_host_port_is_released_when_a_route_replaces_it() -> None:

@@ -51,6 +51,15 @@ SEQUENCES = {
         f"sidecar-up all; {DRAIN_ALL}; sidecar-break debug; sidecar-volume app; reboot 0 120; partition 1 120; drain 0"
     ),
     "new constraint moves the volume of a sidecar": "sidecar-volume app; sidecar-avoid 0; sidecar-avoid 1",
+    "sidecar group follows a volume that had to move first": (
+        "sidecar-volume vpn; sidecar-volume none; shutdown 0 25; sidecar-avoid 2; sidecar-volume debug"
+    ),
+    "down covers a one-off job whose service has left the history": (
+        f"up; emergency scale run; edit migrate setup; {f'{NEXT}; up; ' * 11}down"
+    ),
+    "failed canary takes its count with it": (
+        "edit canary yes; up; edit replicas 3; edit fault web-unhealthy; up; rollback-to 0"
+    ),
     "stopped data store": "stopped-store",
     "drain after a failed migration": f"edit uploads web; up; {FAILED_MIGRATION}; {DRAIN_ALL}",
     "start after a failed migration": f"up; {FAILED_MIGRATION}; stop web; start web; stop all; start all",
@@ -118,6 +127,7 @@ SEQUENCES = {
     "variable after a new path was rolled back": "edit migrate none; up; edit uploads path; edit fault db-crash; up; variable apply 1",
     "rollback to two versions of a secret": "split-secret; rollback; rollback",
     "rotations": "rotate failure 1; rotate success 2; rotate canary 3",
+    "rename on the laptop after a followed commit": "checkouts imported followed 1; edit web app; checkouts imported clone 2",
     "rotations with shared files": "edit uploads path; rotate failure 1; rotate canary 2; checkouts none followed 3",
     "imports": "edit fault web-crash; import 1 none 0; edit fault web-slow; import 1 INT 4; import 2 KILL 4; heal",
     "upgrades": f"install-older; up; variable apply 1; {NEXT}; up; upgrade; rollback; heal",
@@ -154,7 +164,15 @@ SEQUENCES = {
     "connecting a followed stack again": "rotate-token connect; change-branch connect next",
     "edits of a followed stack": "rotate-token page; change-branch cli next; rotate-token cli; change-branch page main",
     "webhook": "webhook; rotate-token cli; webhook",
+    "upgrade of a service with data": "image-upgrade db up; image-upgrade db rollback; image-upgrade db same",
+    "upgrade after a migration": "image-upgrade worker rollback; image-upgrade worker up",
     "canceled build": "cancel-build 1",
+    "canceled build after a removed service had other storage": (
+        "edit storage readonly; up; edit worker none; edit storage database; cancel-build 1"
+    ),
+    "rename after a commit from the same repository": f"clone; up; {NEXT}; push; edit web app; push; edit web web; up",
+    "own secret after a commit's": "clone; up; edit secret next; push; edit secret next; up; overlap commit",
+    "rename after a moved checkout": "up; rename-checkout directory; edit db store; up",
     "push during a build": f"push; {NEXT}; push-twice 1; {NEXT}; push-leader-kill 1",
     "start-first site behind a proxy": f"edit proxy proxy; edit rollout safe; up; {DRAIN_ALL}; {NEXT}; up; rollback",
     "site behind a proxy": f"edit proxy proxy; up; {NEXT}; planned-up; rollback; edit fault web-crash; up; {DRAIN_ALL}",
@@ -212,11 +230,27 @@ SEQUENCES = {
     "variables after an update that reuses a rolled back version number": (
         f"edit uploads path; up; edit replicas 3; {NEXT}; edit fault db-crash; up; service-update web env; variable apply 1"
     ),
+    "variables after an update that reuses a failed release's version number": (
+        "edit job yes; up; edit port 80; edit fault migrate-crash; interrupt KILL 1 up; edit fault none; planned-up; "
+        "interrupt LEADER 1 rollback; emergency update apply; rollback-to 7; rollback"
+    ),
+    "scaling after a rollback to a Swarm stack": (
+        "edit migrate none; edit canary yes; up; stack-deploy; emergency scale restart; rollback; emergency scale run"
+    ),
+    "spike after a service rollback to an earlier one": "spike rollback; "
+    + "service-rollback web; " * 3
+    + "spike fail",
     "variables after an undone rollback and an update": (
         f"up; {NEXT}; up; service-rollback web; service-rollback web; service-update web env; variable apply 1"
     ),
     "variables after a rename was rolled back": (
         f"edit web app; edit uploads path; up; {NEXT}; edit web web; edit fault worker-crash; detach; variable apply 48"
+    ),
+    "failed rename to a name that an earlier service had": (
+        "edit migrate none; up; edit web app; edit fault migrate-crash; recreate; rollback; edit migrate setup; planned-up; up"
+    ),
+    "variables after a failed deploy has removed a dependency": (
+        f"edit migrate migrate; up; {NEXT}; edit migrate none; edit fault db-crash; up; variable apply 29; edit fault none; up"
     ),
     "canary while the stable tasks wait for their volume": (
         "edit canary yes; edit uploads path; edit job yes; up; edit replicas 3; edit uploads shared; planned-up; "
@@ -227,7 +261,15 @@ SEQUENCES = {
     ),
     "update without a removed dependency": "up; edit migrate none; edit fault web-crash; up; wait 35; service-update web env",
     "remote watch": "watch nothing; watch scale; watch constrain",
+    "stale confirmations": (
+        "stale-confirmation edit deploy; stale-confirmation edit variable; stale-confirmation apply variable; "
+        "stale-confirmation apply deploy; stale-confirmation rollback deploy; stale-confirmation update deploy"
+    ),
     "dashboard edit": "edit uploads path; dashboard-edit 2; rollback; heal",
+    "hold after a rolled-back update": "up; emergency scale restart; edit fault web-crash; up; docker-stop web",
+    "rename in a clone after an older release's commit": (
+        "clone; install-older; up; edit db store; push; upgrade; up; edit worker jobs; up"
+    ),
     "return to the version that ran during an upgrade": (
         "edit proxy proxy; edit health no; install-older; up; upgrade; service-update web env; up"
     ),

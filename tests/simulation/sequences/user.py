@@ -16,6 +16,8 @@ from tests.simulation.sequences.project import DIRECT_UPDATE, PATH_VOLUME, ROLES
 from tests.simulation.sequences.scopes import CommandScope
 from tests.simulation.sequences.target import BACKUP_TARGET, Disturbance, Result, Target
 
+UNCOMMITTED_SECRET_STOP = "The uncommitted file key.txt would replace"
+
 
 def _has_returned_to_swarm(revisions: list[dict]) -> bool:
     """Return whether a service was rolled back in the revision that follows a `stack deploy`."""
@@ -37,6 +39,8 @@ class StackUser:
         self._intents = Intents()
         self._direct_counts: set[str] = set()  # the replica counts that the site was ever scaled to
         self._has_updated_directly = False
+        self._pushed_secrets: set[str] = set()
+        self._has_had_host_path = False  # commits then need the admin role, also to roll back
         self.file = Project(stack)
         self.checks = StackChecks(target, stack)
         (directory / "site").mkdir(parents=True)
@@ -65,8 +69,14 @@ class StackUser:
         is_blocked = "sync" in arguments and result.code == 1
         if harm and harm in result.output and (result.is_stop or is_blocked):
             return self._pass_stop(arguments, directory, harm)
+        if not may_stop and result.is_stop and self._replaces_pushed_secret(result):
+            return self._pass_stop(arguments, directory, UNCOMMITTED_SECRET_STOP)
         require(may_stop or not result.is_stop, "harmless-command-does-not-stop", result.output)
         return result
+
+    def _replaces_pushed_secret(self, result: Result) -> bool:
+        """The user's own directory never commits its secret, so it must stop before it replaces that of a commit."""
+        return UNCOMMITTED_SECRET_STOP in result.output and bool(self._pushed_secrets - {self.file.secret})
 
     def _pass_stop(self, arguments: tuple[str, ...], directory: Path | None, harm: str) -> Result:
         path = f"{CLUSTER}/stacks/{self._stack}/variables/values"
@@ -160,6 +170,7 @@ class StackUser:
 
     def do_edit(self, field: str, value: str) -> None:
         self.file = self._last_good if field == "undo" else self.file.edit(field, value)
+        self._has_had_host_path |= self.file.storage in ("host", "readonly")
 
     def do_interrupt(self, signal: str, seconds: str, name: str, *arguments: str) -> None:
         """Send the signal "INT" or "KILL" to a command, or kill the "LEADER" during it."""
@@ -267,12 +278,21 @@ class StackUser:
         """Push the files, follow the repository if necessary, and wait for the deploy."""
         if disturbance and self._intents.replaces_storage(self.file):
             self.push()  # --yes applies only to a commit that is already blocked
+        return self.push_once(disturbance)
+
+    def push_once(self, disturbance: Disturbance | None) -> Result:
+        """Push exactly one commit. The caller has already deployed any change of storage."""
         self._expect_deploy()
+        self._pushed_secrets.add(self.file.secret)
         url = self._target.push(self._stack, self.file.files())
         if "Follow" not in (self._target.get(f"{CLUSTER}/stacks/{self._stack}") or {}):
-            result = self.shoal("stack", "follow", "--every", "24h", url)
+            result = self.follow(url)
             require(result.code == 0, "follow-is-accepted", result.output)
         return self.shoal("stack", "sync", disturbance=disturbance)
+
+    def follow(self, url: str) -> Result:
+        role = ("--admin",) if self._has_had_host_path else ()
+        return self.shoal("stack", "follow", "--every", "24h", *role, url)
 
     def _check_push(self, result: Result) -> None:
         if not self._stopped_roles():  # unlike `up`, a commit leaves them stopped
@@ -483,6 +503,7 @@ class StackUser:
         revisions = self.checks.revisions()
         project = self.checks.verified.get(revisions[-1]["Number"]) if revisions else None
         is_exact = project and Counter(self.checks.servers()) == project.containers() and not self.checks.stopped
+        is_exact = is_exact and not self._is_scaled(project)
         result = self.shoal("env", "set", f"STORED={value}", "--apply")
         if result.code and "was deployed by `stack deploy`" in result.output and _has_returned_to_swarm(revisions):
             return  # such a definition has no variables to evaluate
@@ -491,6 +512,11 @@ class StackUser:
             self.check_deployed(project, "apply-is-exact")
             environment = self.deployed()["web"]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
             require(f"STORED={value}" in environment, "apply-is-exact", environment)
+
+    def _is_scaled(self, project: Project) -> bool:
+        """Running containers cannot tell, because a task that moves briefly has two."""
+        web = self.deployed().get("web")
+        return web is not None and web["Spec"]["Mode"]["Replicated"]["Replicas"] != int(project.replicas)
 
     def do_scale(self, count: str) -> None:
         if name := self.deployed_names().get("web"):

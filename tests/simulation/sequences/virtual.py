@@ -18,15 +18,18 @@ from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.api.connection import DaemonConnection
 from cli.main import run_command_line
+from cli.stack.checkout.repository import identify_project
 from common.auth.caller import CALLER_HEADER, DAEMON, FORWARDED_HEADER, Caller
 from common.model import Service
 from common.protocol import references
+from common.service_selection import derive_project_id
+from common.text.git_addresses import normalize_remote
 from tests.harness.store_invariants import find_invariant_violations
 from tests.simulation.sequences.daemon import SimulatedDaemon
 from tests.simulation.sequences.desired_state import DesiredState, StateChange
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import STACKS, Container
-from tests.simulation.sequences.repositories import VirtualRepositories
+from tests.simulation.sequences.repositories import VirtualRepositories, repository_url
 from tests.simulation.sequences.target import COMMAND_TIMEOUT, DURING_BUILD, Disturbance, Outage, Result
 from tests.simulation.sequences.world import NODES, World
 
@@ -142,6 +145,7 @@ class VirtualCluster:
         self._daemon = daemon
         self.docker = daemon.docker
         self.nodes = [*NODES]
+        self.cloned_stacks: set[str] = set()  # whose checkouts count as clones of their repositories
         self._state_changes: list[StateChange] = []
         self._responses: dict[str, Any] = {}
         self._responses_at = world.now
@@ -196,12 +200,22 @@ class VirtualCluster:
         recorder = _RequestRecorder(self._world, self._daemon, clock, caller)
         client = DaemonClient(ENDPOINT, connect=recorder.connect, clock=clock)
         output = io.StringIO()
-        with chdir(directory), redirect_stdout(output), redirect_stderr(output):
+        identify = patch("cli.stack.checkout.command_files.identify_project", self._identify_project)
+        with chdir(directory), redirect_stdout(output), redirect_stderr(output), identify:
             try:
                 code = run_command_line([*arguments], client)
             except _Killed as killed:
                 (code,) = killed.args
         return Result(code, output.getvalue()), recorder.changes
+
+    def _identify_project(self, directory: str, file_names: list[str]) -> dict[str, str]:
+        identity = identify_project(directory, file_names)
+        text = "".join(Path(directory, name).read_text() for name in file_names[:1] if self.cloned_stacks)
+        stack = next((each for each in self.cloned_stacks if f'"name": "{each}"' in text), "")
+        if not stack:
+            return identity
+        repository = normalize_remote(repository_url(stack))
+        return identity | {"Repository": repository, "Path": ".", "ID": derive_project_id(repository, ".", file_names)}
 
     def take_state_changes(self) -> list[StateChange]:
         changes = self._state_changes

@@ -216,6 +216,30 @@ def test_followed_commit_matches_the_unrecorded_deploy_of_a_clone(laptop: Checko
     assert started(laptop) == {"web"}
 
 
+@pytest.mark.parametrize(
+    ("option", "directory", "remaining"),
+    [
+        ("", ".", {"web"}),
+        ("--path app", "app", {"web"}),
+        ("--path app/compose.yaml", "app", {"web"}),
+        ("--path app", ".", {"web", "mailer"}),
+    ],
+)
+def test_clone_matches_an_unrecorded_followed_commit_of_its_directory(
+    laptop: Checkout, option: str, directory: str, remaining: set[str]
+) -> None:
+    url = laptop.cluster.push("shop", dict.fromkeys(["compose.yaml", "app/compose.yaml"], declare("web", "mailer")))
+    laptop.shoal(f"stack follow -p shop {option} {url}")
+    run(laptop, "stack sync shop")
+    forget_file_sets(laptop)
+
+    commit_to(laptop, url, "web")
+    (laptop.directory / "app").mkdir()
+    write_file(laptop, "app/compose.yaml", "web")
+    run(laptop, f"up -d --yes -f {directory}/compose.yaml")
+    assert started(laptop) == remaining
+
+
 def test_piped_files_do_not_remove_each_others_services(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
     for key in ("web", "grafana"):
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(declare(key).encode())))

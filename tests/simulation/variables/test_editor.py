@@ -10,21 +10,10 @@ import pytest
 from common.compose.names import DEFAULT_RESTART_LABEL
 from common.errors import InvalidArgument
 from tests.simulation.variables.checkout import STACK_PATH, Checkout, older_manager
+from tests.simulation.variables.remote_deploys import edit
 from worker.api.projects.reading import read_compose_project
 
 pytestmark = pytest.mark.long
-
-
-def edit(editor: Checkout, **settings: object) -> str:
-    """Deploy the current revision with more settings for web, from an empty directory. Return the edited text."""
-    stored = editor.cluster.get(f"{STACK_PATH}/variables/values?files=1&revision={editor.revision()}")
-    project = stored["Editable"]["Project"]
-    text = json.dumps(project | {"services": {"web": project["services"]["web"] | settings}})
-    editor.write({"edited.yaml": text})
-    deployment = read_compose_project(str(editor.directory / "edited.yaml"), "shop", (), stored)
-    editor.cluster.post(STACK_PATH, msgspec.to_builtins(deployment))
-    editor.cluster.wait(30)
-    return text
 
 
 @pytest.mark.parametrize(

@@ -4,19 +4,13 @@ import pytest
 
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
+from tests.simulation.variables.remote_deploys import follow
 
 pytestmark = pytest.mark.long
 
 BASE = "services: {web: {image: app}}"
 ROUTE = "services: {web: {x-shoal: {web: 'shop.example.com:80'}}}"
 OVERRIDE = "services: {web: {user: developer}}"
-
-
-def follow(laptop: Checkout, files: dict[str, str], flags: str = "", code: int = 0) -> str:
-    url = laptop.cluster.push("shop", files)
-    laptop.shoal(f"stack follow -p shop {flags} {url}")
-    laptop.shoal("stack sync shop", code)
-    return url
 
 
 @pytest.mark.parametrize(

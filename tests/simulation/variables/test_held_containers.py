@@ -227,3 +227,37 @@ def test_automatic_rollback_keeps_the_hold(laptop: Checkout) -> None:
     laptop.cluster.wait(120)
     assert [task.slot for task in live_tasks(laptop)] == [2, 3]
     assert laptop.service("db")["UpdateStatus"]["State"] == "rollback_completed"
+
+
+def survive_failed_update(laptop: Checkout, restart: str, replicas: int) -> Task:
+    """Return a task that has kept serving while later tasks of its slot failed."""
+    update = "{order: start-first, failure_action: rollback}"
+    service = f"image: app, restart: '{restart}', deploy: {{replicas: {replicas}, update_config: {update}}}"
+    laptop.write({"compose.yaml": f"services: {{db: {{{service}}}}}"})
+    laptop.shoal("up --wait")
+    tasks = live_tasks(laptop)
+
+    laptop.shoal("service update --detach --env-add APP=shop|db|db|2|crash|| shop_db")
+    laptop.cluster.wait(120)
+    assert laptop.service("db")["UpdateStatus"]["State"] == "rollback_completed"
+    assert [task.id for task in live_tasks(laptop)] == [task.id for task in tasks]
+    return tasks[0]
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_container_that_survived_a_failed_update_is_held(laptop: Checkout, replicas: int) -> None:
+    task = survive_failed_update(laptop, "always", replicas)
+    docker_stop(laptop, task)
+    assert len(live_tasks(laptop)) == replicas - 1
+    assert "a user has stopped container shop_db.1" in read_status(laptop)
+
+    docker_start(laptop, task)
+    assert len(live_tasks(laptop)) == replicas
+    assert live_tasks(laptop)[0].node_id == task.node_id
+
+
+def test_restart_policy_applies_to_a_container_that_survived_a_failed_update(laptop: Checkout) -> None:
+    task = survive_failed_update(laptop, "on-failure", replicas=1)
+    laptop.cluster.world.stop_container(task)
+    laptop.cluster.wait(60)
+    assert live_tasks(laptop) == []

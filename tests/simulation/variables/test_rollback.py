@@ -124,6 +124,22 @@ def test_rejected_canary_keeps_a_rotated_value(laptop: Checkout, setting: str) -
     laptop.shoal("service rollback shop_web", 1)
 
 
+@pytest.mark.parametrize(("scaling", "expected"), [("none", 2), ("direct", 5), ("deploy", 5)])
+def test_rejected_canary_keeps_only_a_count_that_was_set_while_it_waited(
+    laptop: Checkout, scaling: str, expected: int
+) -> None:
+    canary = "deploy: {{replicas: {}, update_config: {{canary: 1}}}}"
+    release(laptop, 1, canary.format(2))
+    release(laptop, 2, canary.format(3))
+    if scaling == "direct":
+        laptop.shoal("service scale shop_web=5")
+    elif scaling == "deploy":
+        release(laptop, 2, canary.format(5))
+
+    laptop.shoal("service rollback shop_web")
+    assert len(running_containers(laptop)) == expected
+
+
 def running_containers(laptop: Checkout) -> list[dict]:
     laptop.cluster.wait(30)
     return [

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cli.main import run_command_line
-from common.limits import MAX_USER_FILE_SIZE
+from common.fs.textfiles import MAX_USER_FILE_SIZE
 from common.notation.pairs import collect_credentials
 from tests.unit.cli.fake import fake_daemon, json_response
 

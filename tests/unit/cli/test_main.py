@@ -142,7 +142,7 @@ def test_invalid_command_lines_print_helpful_errors(
 def test_logs_keep_stdout_and_stderr_separate(daemon: FakeDaemon, capfd: pytest.CaptureFixture[str]) -> None:
     assert run_command_line(["logs", "--tail", "5", "web"]) == 0
     assert capfd.readouterr() == ("out\n", "err\n")
-    assert daemon.lines[-1] == "GET /containers/web/logs?stdout=1&stderr=1&follow=0&tail=5&timestamps=0&details=0"
+    assert daemon.lines[-1] == "GET /containers/web/logs?stdout=1&stderr=1&tail=5&details=0&follow=0&timestamps=0"
 
 
 def test_unreachable_daemon_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

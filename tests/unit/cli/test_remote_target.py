@@ -45,6 +45,7 @@ CHANGING = {
     "service create": "--name web app",
     "service maintenance": "on web",
     "service repin": "web node2",
+    "service upgrade": "web",
     "stack deploy": "-c compose.yaml shop",
     "stack follow": "--stop shop",
     "stack strict": "on shop",
@@ -89,7 +90,7 @@ HARMLESS = {
     "container": "attach commit create diff exec export inspect logs ls port run stats top wait",
     "context": "create import inspect ls rm show update use",
     "env": "ls",
-    "image": "build history import inspect load ls pull push save tag",
+    "image": "build check history import inspect load ls pull push save tag",
     "network": "create doctor inspect ls rotate-keys",
     "node": "inspect ls ok-to-stop promote ps stats",
     "notify": "add ls test",
@@ -104,7 +105,7 @@ HARMLESS = {
     "user": "create inspect ls",
     "volume": "backup check create download files inspect ls snapshots",
     "volume target": "add key ls update",
-    "web": "ls renew requests trust update",
+    "web": "hostnames ls renew requests trust update",
 }
 INFO = {"Name": "node1", "Swarm": {"NodeID": "node1"}}
 DEVELOPMENT_INFO = {**INFO, "Development": True}

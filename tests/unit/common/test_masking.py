@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from common.errors import InvalidArgument
-from common.masking import mask_credentials
+from common.masking import mask_credentials, sanitize_line
 
 ADDRESS = "hub=https://me:pa@ss'wo\"rd@registry.example/v2/a@b"
 MASKED_ADDRESS = "hub=https://***@registry.example/v2/a@b"
@@ -15,7 +15,7 @@ MASKED_ADDRESS = "hub=https://***@registry.example/v2/a@b"
 LOGGING_SCRIPT = """
 import sys, structlog
 from common.log import configure_logging
-from common.masking import mask_process_command_line
+from common.process_arguments import mask_process_command_line
 mask_process_command_line()
 print(open("/proc/self/cmdline").read())
 configure_logging("info", "shoald")
@@ -56,3 +56,8 @@ def test_credentials_are_masked_in_logs_and_process_list() -> None:
     assert "pa@ss" not in result.stdout + result.stderr
     line = json.loads(result.stderr)
     assert (line["url"], line["all"]) == (MASKED_ADDRESS, [MASKED_ADDRESS])
+
+
+def test_sanitized_line_keeps_joiners_but_no_control_characters() -> None:
+    joined = "\U0001f469\u200d\U0001f4bb \u0645\u06cc\u200c\u0631\u0648\u0645"
+    assert sanitize_line(f"{joined}\n\x1b\u202eend") == f"{joined} end"

@@ -1,7 +1,9 @@
 """Tests authentication and proxying in the `shoal dashboard` server, using a fake daemon that echoes requests."""
 
 import asyncio
+import gzip
 import json
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -104,6 +106,23 @@ async def test_static_files_have_security_and_cache_headers(page: Page) -> None:
     async with page.send_request("/dashboard/assets/main-1a2b.js") as response:
         assert response.content_type == "text/javascript"
         assert "immutable" in response.headers["Cache-Control"]
+
+
+async def test_static_file_is_compressed_once_off_the_event_loop(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+    threads = []
+    compress = gzip.compress
+
+    def record_thread(data: bytes) -> bytes:
+        threads.append(threading.current_thread())
+        return compress(data)
+
+    monkeypatch.setattr(gzip, "compress", record_thread)
+    for _ in range(2):
+        async with page.send_request("/dashboard/") as response:
+            assert response.headers["Content-Encoding"] == "gzip"
+            assert await response.read() == FILES["index.html"]
+    assert len(threads) == 1
+    assert threads[0] is not threading.current_thread()
 
 
 @pytest.mark.parametrize("path", ["..%2f..%2fetc/passwd", "%2e%2e/x", "/etc/passwd", "assets", "assets/"])

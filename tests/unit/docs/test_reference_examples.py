@@ -10,6 +10,7 @@ import pytest
 from jsonschema import Draft7Validator
 
 from common.composefile.document import parse_yaml_documents
+from common.composefile.pre_start import expand_pre_start_hooks
 from common.settings import DaemonSettings
 from docs.schema import render_schema
 from tests.harness.example_checks import is_accepted_by_shoal, parse_command, shoal_commands
@@ -59,7 +60,8 @@ def test_compose_example_is_valid(block: Block) -> None:
         Draft7Validator(json.loads(render_schema())).validate(project)
         is_run = block.text.startswith("# compose.yaml\n")  # by the integration test, which also loads its files
         if "services" in project and not is_run:
-            assert is_accepted_by_shoal(project)
+            services = expand_pre_start_hooks("shop", project["services"])  # as the client does
+            assert is_accepted_by_shoal(project | {"services": services})
 
 
 @pytest.mark.parametrize("block", _find_examples("toml"))

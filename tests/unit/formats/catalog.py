@@ -8,7 +8,7 @@ from typing import Any
 
 import cli.dashboard.server
 import common.auth.caller
-import common.auth.command_redaction
+import common.auth.value_redaction
 import common.identity.certificate
 import common.identity.identity
 import common.identity.manager_start
@@ -32,6 +32,7 @@ import common.model.volume_placement
 import common.model.web
 import common.net.store_api
 import common.net.tunnel_api
+import common.protocol.access_audit
 import common.protocol.attachment_api
 import common.protocol.backup_api
 import common.protocol.checkup
@@ -47,9 +48,11 @@ import common.protocol.project_files_api
 import common.protocol.references
 import common.protocol.registry_api
 import common.protocol.slot_pins
+import common.protocol.tag_lookup_api
 import common.protocol.task_start
 import common.protocol.users_api
 import common.protocol.volume_locations
+import common.protocol.volume_usage
 import common.protocol.wire
 import common.settings
 import manager.api.access.tokens
@@ -57,11 +60,13 @@ import manager.api.access.users
 import manager.api.cluster.balance
 import manager.api.cluster.swarm
 import manager.api.data_path.encryption
+import manager.api.images.image_check
 import manager.api.previews
 import manager.api.services.job_runs
 import manager.api.services.start_stop
 import manager.api.stacks.connect
 import manager.api.stacks.followed_name
+import manager.api.stacks.service_upgrade
 import manager.api.stacks.stack_removal
 import manager.api.status.summaries
 import manager.api.volumes.salvage
@@ -128,6 +133,7 @@ import worker.api.backups.backups
 import worker.api.builds.build
 import worker.api.cluster.remote_access
 import worker.api.cluster.swarm
+import worker.api.cluster.volumes
 import worker.api.containers.archive
 import worker.api.containers.containers
 import worker.api.containers.execs
@@ -157,7 +163,7 @@ import worker.engine.bundle.exec_spec
 import worker.engine.container.log_archive
 import worker.engine.container.record
 import worker.engine.lifecycle.freezer
-import worker.engine.lifecycle.log_forwarding
+import worker.engine.lifecycle.log_sender
 import worker.engine.lifecycle.update
 import worker.engine.resource_usage
 import worker.host.cdi
@@ -177,6 +183,7 @@ import worker.membership.stand_in
 import worker.network.base
 import worker.network.checks
 import worker.network.doctor.foreign_firewalls
+import worker.network.firewall.closed_forwarding
 import worker.network.firewall.firewall
 import worker.network.firewall.host_forwarding
 import worker.network.kernel.links
@@ -212,6 +219,7 @@ import worker.runtime.logdrivers.connection
 import worker.storage.backups.file_entries
 import worker.storage.backups.files
 import worker.storage.backups.from_replica
+import worker.storage.backups.latest
 import worker.storage.backups.repo_store
 import worker.storage.backups.repository
 import worker.storage.backups.snapshots
@@ -252,6 +260,7 @@ STORED: dict[str, Any] = {
     "stored stack": common.model.stack.Stack,
     "stored user": common.model.user.User,
     "stored notification receiver": common.model.receiver.Receiver,
+    "stored listed hostname": common.model.web.ListedHostname,
     "stored web certificate": common.model.web.WebCertificate,
     "stored stack variables": common.model.StackVariables,
     "stored preview": common.model.Preview,
@@ -290,7 +299,7 @@ LOG: dict[str, Any] = {
     "log entry": manager.store.codec._Entry,
     "log snapshot": manager.store.codec._Snapshot,
     "audit record": manager.state.access.audit.AuditRecord,
-    "audit record prefix": manager.store.audit_trail._CallerKey,
+    "audit record prefix": manager.store.audit_trail._RecordOrigin,
     "sealed ACME order": manager.controllers.certificates.issuing.PendingAcmeOrder,
     "sealed notification target": manager.controllers.notifications.destination.NotificationDestination,
     "sealed registry login": manager.state.images.cluster_credentials.RegistryLogin,
@@ -360,6 +369,7 @@ MESSAGES: dict[str, Any] = {
     "task start progress": common.protocol.task_start.TaskStartProgress,
     "remote volume query": common.protocol.volume_locations.RemoteVolumeQuery,
     "remote volume": common.protocol.volume_locations.RemoteVolume,
+    "node volume": common.protocol.volume_usage.NodeVolume,
     "project files check request": common.protocol.project_files_api.CheckFilesRequest,
     "project files check response": common.protocol.project_files_api.CheckFilesResponse,
     "compose env files": common.protocol.compose_import_api.ProjectEnvFiles,
@@ -372,7 +382,7 @@ MESSAGES: dict[str, Any] = {
     "domain listener config": common.protocol.domain_listener.DomainListenerConfig,
     "API listener config": common.protocol.users_api.ApiListenerConfig,
     "user list update": common.protocol.users_api.UsersUpdate,
-    "private values of a stack": common.auth.command_redaction.StackValues,
+    "private values of a stack": common.auth.value_redaction.StackValues,
     "credential use report": common.protocol.users_api.CredentialUseReport,
     "dashboard token request": common.protocol.users_api.DashboardTokenRequest,
     "dashboard token response": common.protocol.users_api.DashboardToken,
@@ -429,7 +439,7 @@ FILES: dict[str, Any] = {
     "container record file": worker.engine.container.record.ContainerRecord,
     "container state file": worker.engine.container.record.ContainerState,
     "container launch file": worker.runtime.base.ContainerLaunchSpec,
-    "log driver position file": worker.engine.lifecycle.log_forwarding.LogCursor,
+    "log driver position file": worker.engine.lifecycle.log_sender.LogCursor,
     "image record file": worker.images.catalog.ImageRecord,
     "layer record file": worker.images.layers.Layer,
     "root file system record file": worker.images.rootfs.RootfsRecord,
@@ -448,7 +458,9 @@ FILES: dict[str, Any] = {
     "fencing deadline file": worker.storage.fencing.deadline_file.FencingDeadline,
     "recovery journal file": worker.storage.recovery.journal.RecoveryJournal,
     "backup plan status file": worker.storage.backups.timing.BackupStatus,
+    "latest backup file": worker.storage.backups.latest._LatestBackup,
     "network sandbox file": worker.network.model.records.SandboxRecord,
+    "closed forwarding file": worker.network.firewall.closed_forwarding.ClosedForwarding,
     "forwarding record file": worker.network.firewall.host_forwarding._ForwardingRecord,
     "port hold file": worker.network.services.foreign_ports.PortHold,
     "WireGuard keyring file": worker.network.wireguard.keys.WireGuardKeyring,
@@ -477,6 +489,7 @@ API: dict[str, Any] = {
     "network prune response": worker.api.networks.networks._PruneResponse,
     "network doctor request": common.protocol.doctor.NetworkDiagnosisRequest,
     "network doctor response": common.protocol.doctor.NetworkDiagnosis,
+    "access report": common.protocol.access_audit.AccessReport,
     "doctor request": common.protocol.checkup.CheckupRequest,
     "doctor response": common.protocol.checkup.CheckupReport,
     "remote access request": worker.api.cluster.remote_access.EnableRemoteAccessRequest,
@@ -504,6 +517,8 @@ API: dict[str, Any] = {
     "volume backup request": worker.api.backups.backups.BackupRequest,
     "volume snapshots request": worker.api.backups.backups.ListBackupSnapshotsRequest,
     "volume snapshot": worker.storage.backups.snapshots.BackupSnapshot,
+    "volume snapshot listing": worker.api.backups.backups.SnapshotListing,
+    "unique volume request": worker.api.cluster.volumes.CreateUniqueVolumeRequest,
     "volume restore plan": worker.storage.backups.snapshots.RestorePlan,
     "volume restore request": worker.api.backups.backups.RestoreVolumeRequest,
     "backup files request": worker.api.backups.backup_files.BackupFilesRequest,
@@ -524,6 +539,10 @@ API: dict[str, Any] = {
     "store migration request": manager.recovery.migration.endpoints.MigrateStoreRequest,
     "encryption request": manager.api.data_path.encryption.EncryptionRequest,
     "dashboard domain request": manager.api.web.dashboard_domain.DashboardDomainRequest,
+    "image check request": manager.api.images.image_check.ImageCheckRequest,
+    "service upgrade request": manager.api.stacks.service_upgrade.UpgradeRequest,
+    "tag lookup": common.protocol.tag_lookup_api.TagLookup,
+    "tag lookup result": common.protocol.tag_lookup_api.TagLookupResult,
     "rebalance request": manager.api.cluster.balance.RebalanceRequest,
     "job run request": manager.api.services.job_runs.RunJobRequest,
     "stack plan": manager.stacks.plans.plan.DeployPlan,

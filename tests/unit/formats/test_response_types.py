@@ -71,7 +71,7 @@ ADDED_KEYS = {
     Plan: {"HasVolumeScope", "Variables"},
     registry.RegistryAccountJson: {"Trouble"},
     stacks.RevisionJson: {"Message", "Changes", "ServiceContents"},
-    users.UserJson: {"TokenUntil", "CertificateUntil", "CertificateState", "NamedTokens", "RemovalWarnings"},
+    users.UserJson: {"TokenUntil", "CertificateUntil", "CertificateState", "NamedTokens", "RemovalWarnings", "Stops"},
 }
 # The Struct would omit the default value of these keys, but they never have it.
 ALWAYS_SET_KEYS = {

@@ -101,6 +101,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "SwarmInitRequest.default_addr_pool": subnet,
     "DashboardDomainRequest.allow": subnet,
     "WebSettingsRequest.trusted": subnet,
+    "WebSettingsRequest.trusted_headers": lambda n: f"X-Forwarded-V{n}",
     "CreateUserRequest.web": lambda n: f"v{n}.example.com",
     "UpdateUserRequest.web": lambda n: f"v{n}.example.com",
     "CredentialUseReport.digests": lambda n: (f"v{n}", []),

@@ -184,10 +184,13 @@ _PARSED_ONLY = {
     *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),
     *("StartServicesRequest", "StopServicesRequest", "StackRemovalRequest", "BeginRestoreRequest"),
     "DeployCommitRequest",
+    "TagLookup",
+    "CreateUniqueVolumeRequest",
     "ConnectRequest",
     "_PruneByDigestRequest",
     "ComposeImport",
     "BuildBases",
+    "AccessReport",
 }
 # Lists that another check limits further than the parser does.
 _LOWER_LIMITS = {

@@ -15,6 +15,8 @@ from common.identity import NodeIdentity, NodeIdentityFile
 from common.settings import DaemonSettings
 from shoal.install import command, docker_shim, interpreter, service, steps, volume_pool
 from worker.host.docker_socket import DockerSocketPath
+from worker.network.firewall import declared_forwarding
+from worker.network.firewall.closed_forwarding import read_closed_forwarding
 from worker.runtime import init
 
 PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
@@ -37,6 +39,7 @@ class FakeMachine:
         monkeypatch.setattr("shoal.settings.DEFAULT_CONFIG_FILE", self.config_file)
         monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
         monkeypatch.setattr(steps, "SYSCTL_FILE", folder / "etc/sysctl.d/10-shoal.conf")
+        monkeypatch.setattr(steps, "MODULES_FILE", folder / "etc/modules-load.d/shoal.conf")
         monkeypatch.setattr(steps, "NEEDRESTART_FILE", folder / "etc/needrestart/conf.d/shoal.conf")
         monkeypatch.setattr(firewall_config, "CONFIG_FILE", folder / "etc/shoal/firewall.json")
         monkeypatch.setattr(docker_shim, "SHIM_FILE", folder / "local/docker")
@@ -340,6 +343,32 @@ def test_kernel_limits_are_raised_but_never_lowered(machine: FakeMachine, capsys
     assert not steps.SYSCTL_FILE.exists()
 
 
+@pytest.mark.parametrize("is_loaded", [True, False])
+@pytest.mark.parametrize(("default", "expected"), [(7680, 262_144), (1_000_000, 1_000_000)])
+def test_small_connection_tracking_table_is_raised_now_and_at_boot(
+    machine: FakeMachine, default: int, expected: int, *, is_loaded: bool
+) -> None:
+    machine.add_commands("conmon", "crun", "git")
+    paths = [kernel_limits.SYSCTL_DIR / f"net/netfilter/nf_conntrack_{name}" for name in ("max", "buckets")]
+    machine.add_commands("modprobe", script="\n".join(f"echo {default} >{path}" for path in paths))
+    for path in paths:
+        if is_loaded:
+            path.write_text(f"{default}\n")
+        else:
+            path.unlink()
+
+    assert command.main(["--yes"]) == 0
+    assert [int(path.read_text()) for path in paths] == [expected, expected]
+    if default == expected:
+        assert "conntrack" not in steps.SYSCTL_FILE.read_text()
+    else:
+        assert "net.netfilter.nf_conntrack_max = 262144\n" in steps.SYSCTL_FILE.read_text()
+        assert steps.MODULES_FILE.read_text() == "nf_conntrack\n"
+
+    assert command.main(["--remove", "--yes"]) == 0
+    assert not steps.MODULES_FILE.exists()
+
+
 def test_setup_continues_when_sysctls_are_read_only(
     machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -617,3 +646,23 @@ def test_no_dev_changes_nothing_while_a_stack_needs_a_development_node(
     assert "shop: web has networks: shared" in capsys.readouterr().err
     assert machine.calls == []
     assert machine.config_file.read_text() == "dev = true\n"
+
+
+def test_only_its_flag_closes_the_forwarding_of_an_existing_node(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    machine.add_commands("conmon", "crun", "git")
+    (machine.root / "networks").mkdir()
+
+    assert command.main(["--yes"]) == 0
+    assert read_closed_forwarding(machine.root).closed == set()
+
+    sysctl_files = ["net.ipv4.ip_forward=1"]
+    monkeypatch.setattr(declared_forwarding, "_read_sysctl_files", lambda _: sysctl_files)
+    assert command.main(["--close-forwarding", "--yes"]) == 1
+    assert "remove the line that sets net.ipv4.ip_forward" in capsys.readouterr().err
+    assert read_closed_forwarding(machine.root).closed == set()
+
+    sysctl_files.clear()
+    assert command.main(["--close-forwarding", "--yes"]) == 0
+    assert read_closed_forwarding(machine.root).closed == {4, 6}

@@ -300,9 +300,8 @@ async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
         membership=SimpleNamespace(node_id="a", is_refused=True), run_checks=AsyncMock(return_value=[removed])
     )
     manager = SimpleNamespace(has_local_manager=True, call_any=AsyncMock(side_effect=AssertionError))
-    (route,) = routes(networks, manager, checker)  # type: ignore[arg-type]
     app = http.create_http_application()
-    app.add_routes([route])
+    app.add_routes(routes(networks, manager, checker))  # type: ignore[arg-type]
     async with (
         serving(app) as address,
         ClientSession() as client,

@@ -9,9 +9,11 @@ import pytest
 from common.disk_settings import parse_disk_amount, parse_image_retention
 from common.errors import InvalidArgument, ShoalError
 from common.model import NodeDescription
+from common.model.disk_consumer import VOLUME, DiskConsumer
 from common.settings import DaemonSettings
 from tests.harness.wait import eventually
-from worker.disk.pressure import DiskPressureMonitor, has_disk_pressure
+from worker.disk.consumers import Candidate, find_largest
+from worker.disk.pressure import DiskPressureMonitor, DiskShortage, has_disk_pressure
 
 MIB, GIB = 1 << 20, 1 << 30
 DEFAULT_MIN_FREE = parse_disk_amount("min-free-disk", DaemonSettings().min_free_disk)
@@ -94,3 +96,36 @@ async def test_reclaimers_run_in_order_until_there_is_enough_space(monkeypatch: 
     await eventually(lambda: not monitor.has_pressure, "the pressure ends")
     task.cancel()
     assert (calls, free) == (["fail", "free"], [3 * GIB])
+
+
+@pytest.mark.parametrize(
+    ("status", "shortage"),
+    [
+        (disk(100 * GIB, 50 * GIB, 10**6, 10**5), None),
+        (disk(100 * GIB, GIB, 10**6, 10**5), DiskShortage(False, 99 * GIB, True, True)),
+        (disk(100 * GIB, 0), DiskShortage(False, 100 * GIB, True, True)),
+        (disk(100 * GIB, 50 * GIB, 10**6, 100), DiskShortage(True, 10**6 - 100, True, True)),
+    ],
+)
+def test_shortage_names_what_is_scarce(
+    monkeypatch: pytest.MonkeyPatch, status: os.statvfs_result, shortage: DiskShortage | None
+) -> None:
+    monkeypatch.setattr(os, "statvfs", lambda _: status)
+    assert DiskPressureMonitor(Path("/"), DEFAULT_MIN_FREE, []).shortage == shortage
+
+
+async def test_largest_consumer_is_measured_in_what_is_scarce(tmp_path: Path) -> None:
+    names = ("large", "many", "removed")
+    candidates = [Candidate(DiskConsumer(kind=VOLUME, name=name), tmp_path / name) for name in names]
+    (tmp_path / "large").mkdir()
+    (tmp_path / "large" / "file").write_bytes(os.urandom(MIB))
+    (tmp_path / "many").mkdir()
+    for number in range(19):
+        (tmp_path / "many" / str(number)).touch()
+
+    by_size = await find_largest(candidates, DiskShortage(False, 2 * MIB, True, True))
+    assert by_size is not None
+    assert (by_size.name, by_size.size) == ("large", pytest.approx(MIB, rel=0.1))
+    by_files = await find_largest(candidates, DiskShortage(True, 100, True, True))
+    assert by_files == DiskConsumer(kind=VOLUME, name="many", files=20)
+    assert await find_largest(candidates, DiskShortage(False, GIB, True, True)) is None

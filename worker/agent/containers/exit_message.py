@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import re
+from datetime import timedelta
 
 from common.errors import ShoalError
-from common.model import Task
+from common.model.task import MemoryKills
 from common.text.sizes import format_binary_size
 from worker.engine.container.record import ContainerState
 from worker.engine.lifecycle.commands import summarize_output
@@ -23,15 +24,22 @@ _INTERPRETER_WITH_CR = re.compile(
     r"env: .{0,40}\w(\r|\\r)\W{1,3} No such file or directory"
 )  # from `#!/usr/bin/env sh`
 _CRLF_REMEDY = "convert it to LF, for example with `dos2unix`"
+_MAX_EXIT_DELAY = timedelta(minutes=1)
 LOG_READ_TIMEOUT = 1.0  # seconds; the task's exit is reported regardless
 
 
-def describe_oom_kill(task: Task | None) -> str:
-    resources = task.spec.resources if task and task.spec else None
-    limit = resources.limits.memory_bytes if resources and resources.limits else 0
-    if not limit:
-        return "out of memory (the node ran out: add memory, or set reservations)"
-    return f"out of memory (the limit is {format_binary_size(limit)}: raise the service's memory limit)"
+def has_exited_for_memory(state: ContainerState) -> bool:
+    """Return whether a kill explains the exit. A server may outlive a killed worker by weeks, and then fail for another reason."""
+    if state.memory_kills is None or state.finished_at is None:
+        return False
+    return state.finished_at - state.memory_kills.last_at < _MAX_EXIT_DELAY
+
+
+def describe_oom_kill(kills: MemoryKills | None) -> str:
+    """The largest consumer is omitted, because it may belong to a stack that the reader is not allowed to see."""
+    if kills is None or not kills.limit:
+        return "out of memory (the node ran out: `shoal status` names the largest consumer)"
+    return f"out of memory (the limit is {format_binary_size(kills.limit)}: raise the service's memory limit)"
 
 
 async def read_exit_message(state: ContainerState, log: LogReader) -> str:
@@ -46,7 +54,8 @@ async def read_exit_message(state: ContainerState, log: LogReader) -> str:
         return ""
     try:
         async with asyncio.timeout(LOG_READ_TIMEOUT):
-            lines = [line.data.decode(errors="replace") async for line in log.read(tail=LOG_TAIL_LINES)]
+            batches = log.read_batches(tail=LOG_TAIL_LINES)
+            lines = [line.data.decode(errors="replace") async for batch in batches for line in batch]
     except (ShoalError, OSError, TimeoutError):
         return ""
     return _explain_missing_interpreter(lines) or summarize_output(_strip_usage(lines))

@@ -3,8 +3,9 @@
 A task is often prepared before that container exists, so its container records the service in an annotation, and is bound to an owner
 when it starts. A namespace belongs to one run of its owner. Once another run has taken over, the agent has the task replaced.
 
-On a server, a sharer must never run without its owner, which may be a VPN. It starts once the owner is healthy, stops before the
-owner does, and is replaced as soon as the owner has exited.
+On a server, a sharer must never run without its owner, which may be a VPN. It starts after the owner, stops before the owner
+does, and is replaced as soon as the owner has exited. It also waits for the health of an owner that can set up a tunnel, or that it
+depends on. Any other owner's health check may need the sharer, as with a database proxy.
 """
 
 from __future__ import annotations
@@ -24,18 +25,22 @@ from common.specs.single_node import CONTAINER_PREFIX, NAMESPACE_FIELDS, referen
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
 from worker.engine.spec.namespaces import joined_container_ref
+from worker.runtime.capabilities import resolve_capabilities
 
 OWNER_ANNOTATION_PREFIX = "shoal.owner."  # followed by a field of HostConfig; the value is a service's name
+_HEALTHY_OWNERS_ANNOTATION = "shoal.healthy-owners"  # see Task.healthy_owners
 _KILLED_EXIT_CODE = 128 + signal.SIGKILL
 
 
-def defer_shared_namespaces(host: HostConfig) -> HostConfig:
+def defer_shared_namespaces(host: HostConfig, healthy_owners: Sequence[str]) -> HostConfig:
     """Replace the modes that name a service with annotations, and with modes that the engine accepts without an owner."""
     for field in NAMESPACE_FIELDS.values():
         if service := referenced_service(getattr(host, field)):
             placeholder = CONTAINER_PREFIX + service if field == "network_mode" else ""
             annotations = {**host.annotations, OWNER_ANNOTATION_PREFIX + field: service}
             host = replace(host, annotations=annotations, **{field: placeholder})
+    if healthy_owners:
+        host = replace(host, annotations={**host.annotations, _HEALTHY_OWNERS_ANNOTATION: ",".join(healthy_owners)})
     return host
 
 
@@ -78,7 +83,7 @@ def order_sharers_first(containers: Sequence[Container], stopping: Sequence[Cont
 
 
 class SharedNamespaces:
-    """`is_ready` returns whether a running owner is healthy and not stopping. It is None on a development node."""
+    """`is_ready` returns whether a running owner has finished its hooks and is not stopping. It is None on a development node."""
 
     def __init__(self, containers: ContainerManager, is_ready: Callable[[Container], bool] | None = None) -> None:
         self._containers = containers
@@ -98,12 +103,15 @@ class SharedNamespaces:
     def find_awaited_service(self, container: Container) -> str:
         """Return a service that has to run, or to be ready, before the container can start. Return "" if there is none."""
         services = find_owner_services(container).values() if container.state.status == "created" else ()
-        return next((service for service in services if not self._can_join(service)), "")
+        return next((service for service in services if not self._can_join(container, service)), "")
 
-    def _can_join(self, service: str) -> bool:
+    def _can_join(self, container: Container, service: str) -> bool:
         owner = self._find_running_owner(service)
         if owner is None or self._is_ready is None:
             return owner is not None
+        is_healthy = owner.state.health is None or owner.state.health.status == "healthy"
+        if not is_healthy and _needs_healthy_owner(container, service, owner):
+            return False
         return self._is_ready(owner) and not self.has_lost_namespace(owner)
 
     def has_lost_namespace(self, container: Container) -> bool:
@@ -132,6 +140,13 @@ class SharedNamespaces:
             if owner.running and created_at and joined_at and created_at <= joined_at:
                 return owner
         return None
+
+
+def _needs_healthy_owner(container: Container, service: str, owner: Container) -> bool:
+    if service in container.host_config.annotations.get(_HEALTHY_OWNERS_ANNOTATION, "").split(","):
+        return True
+    host = owner.host_config
+    return host.privileged or "CAP_NET_ADMIN" in resolve_capabilities(host.cap_add, host.cap_drop, privileged=False)
 
 
 def _was_stopped_for_owner(container: Container) -> bool:

@@ -40,6 +40,7 @@ from worker.agent.containers.compose_project import compose_labels
 from worker.agent.containers.shared_namespaces import defer_shared_namespaces
 from worker.agent.containers.slot_hostname import derive_slot_hostname
 from worker.agent.containers.templates import TaskTemplateContext, service_name, task_name
+from worker.engine.bundle.oom_score import DATA_SERVER_ANNOTATION, RESERVATION_ANNOTATION
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
 _SPECIAL_FIELDS = ("security_opt", "links", "annotations", "device_requests", "network_mode", "volumes_from")
@@ -159,14 +160,30 @@ def host_config(task: Task, context: TaskTemplateContext) -> HostConfig:
         security_opt=[*security_options(spec.privileges), *spec.security_opt] or None,
         device_requests=device_requests(task),
         **{name: getattr(spec, name) for name in _PASSTHROUGH_FIELDS},
-        annotations=spec.annotations | naming.container_name_annotation(spec) | hooks.hook_annotations(spec),
+        annotations={
+            **spec.annotations,
+            **naming.container_name_annotation(spec),
+            **hooks.hook_annotations(spec),
+            **_oom_score_annotations(task),
+        },
     )
     if task.salvage and (hostname := _hostname(task, context)):  # without a network, it would not resolve
         config = msgspec.structs.replace(config, extra_hosts=[f"{hostname}:127.0.0.1"])
     if task.preview_id:
         config = _with_low_priority(config)
-    config = defer_shared_namespaces(config)
+    config = defer_shared_namespaces(config, task.healthy_owners)
     return _with_dns(_with_resources(config, task.spec.resources if task.spec else None), spec)
+
+
+def _oom_score_annotations(task: Task) -> dict[str, str]:
+    """`HostConfig.memory_reservation` would also set a soft limit, above which the kernel reclaims the task's page cache first."""
+    annotations = {}
+    resources = task.spec.resources if task.spec else None
+    if resources and resources.reservations and resources.reservations.memory_bytes:
+        annotations[RESERVATION_ANNOTATION] = str(resources.reservations.memory_bytes)
+    if task.is_data_server:
+        annotations[DATA_SERVER_ANNOTATION] = "true"
+    return annotations
 
 
 def _with_low_priority(config: HostConfig) -> HostConfig:
@@ -256,7 +273,7 @@ def _with_dns(config: HostConfig, spec: ContainerSpec) -> HostConfig:
 
 
 def _with_resources(config: HostConfig, resources: ResourceRequirements | None) -> HostConfig:
-    """Apply the resource limits. Reservations concern only the scheduler."""
+    """Apply the resource limits."""
     if resources is None:
         return config
     limits = resources.limits

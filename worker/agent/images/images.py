@@ -20,13 +20,11 @@ from worker.agent.images.registry_access import AcceptedImageRecords, TaskRegist
 from worker.host.registry_errors import PullDenied, explain_pull_error
 from worker.images.distribution.confined import confine_registry_requests
 from worker.images.distribution.credentials import (
-    AUTH_HEADER,
     RegistryCredentials,
-    credentials_from_headers,
+    credentials_for_registry,
     try_credentials,
 )
 from worker.images.distribution.distribution import RegistryOperations
-from worker.images.distribution.endpoints import registry_host
 from worker.images.distribution.foreign_images import is_pulled_for_other_platform
 from worker.images.store import LocalImageStore
 
@@ -189,6 +187,4 @@ def select_pull_credentials(
     """Return the credentials that match the image's registry, in the order to try: the service's, then the cluster's."""
     stored = assignments.accounts.get(task.service_id)
     headers = (stored.header, stored.registries.get(reference.domain, "")) if stored else ()
-    candidates = (credentials_from_headers({AUTH_HEADER: header}, reference.domain) for header in headers if header)
-    host = registry_host(reference.domain)
-    return [auth for auth in candidates if registry_host(auth.server_address or reference.domain) == host]
+    return credentials_for_registry(headers, reference.domain)

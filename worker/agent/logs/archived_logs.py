@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import heapq
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Collection, Iterable
-from datetime import datetime
-from itertools import count
+from collections.abc import Callable, Collection, Iterable
+from contextlib import aclosing
 from pathlib import Path
 
-from msgspec.structs import replace
-
+from common.log_buffer import LogBuffer, pop_merged_lines
 from common.protocol.log_details import format_task_details
 from common.protocol.wire import ArchiveSelector, LogRequest
+from worker.agent.logs.requested_lines import read_requested_lines, to_nanos
 from worker.engine.container.log_archive import ArchivedLog, ArchivedTask, TaskLogArchive
-from worker.runtime.base import LogLine, LogReader
-
-LogLines = AsyncGenerator[LogLine, None]
+from worker.runtime.base import LogBatches, LogLine, LogReader
 
 
 async def read_archived_logs(
@@ -25,25 +21,24 @@ async def read_archived_logs(
     open_log: Callable[[Path], LogReader],
     request: LogRequest,
     removed_previews: Collection[str] = (),
-) -> LogLines:
+) -> LogBatches:
     """Yield the requested lines, each prefixed with the details of its task and a space."""
 
-    async def read(archived: ArchivedLog) -> LogLines:
+    async def read(archived: ArchivedLog) -> LogBatches:
         task = archived.task
         prefix = f"{format_task_details(task.node_id, task.service_id, task.id, task.name)} ".encode()
-        lines = open_log(archived.path).read(
-            tail=request.tail, since=request.since, until=request.until, pattern=request.pattern
-        )
-        async for line in lines:
-            yield replace(line, data=prefix + line.data)
+        async with aclosing(read_requested_lines(open_log(archived.path), request)) as batches:
+            async for batch in batches:
+                yield [LogLine(line.nanos, line.stream, prefix + line.data) for line in batch]
 
     logs = [
         archived
         for archived in await asyncio.to_thread(archive.list_logs)
         if _is_requested(archived.task, request) and archived.task.preview_id not in removed_previews
     ]
-    async for line in merge_logs((archived.task.created, read(archived)) for archived in logs):
-        yield line
+    async with aclosing(merge_logs((to_nanos(archived.task.created), read(archived)) for archived in logs)) as batches:
+        async for batch in batches:
+            yield batch
 
 
 def _is_requested(task: ArchivedTask, request: LogRequest) -> bool:
@@ -56,26 +51,30 @@ def _is_requested(task: ArchivedTask, request: LogRequest) -> bool:
     )
 
 
-async def merge_logs(logs: Iterable[tuple[datetime, LogLines]]) -> LogLines:
-    """Merge logs, given with the times at which they begin.
+async def merge_logs(logs: Iterable[tuple[int, LogBatches]]) -> LogBatches:
+    """Merge logs, given with the times at which they begin, in nanoseconds.
 
     A log is not opened before the merge reaches its beginning, so only logs that overlap in time are open together.
     """
     unopened = deque(sorted(logs, key=lambda log: log[0]))
-    heads: list[tuple[int, int, LogLine, LogLines]] = []  # the next line of each open log
-    sequence = count()
+    buffers: dict[LogBatches, LogBuffer[int, LogLine]] = {}  # of the open logs
 
-    async def advance(lines: LogLines) -> None:
-        if (line := await anext(lines, None)) is not None:
-            heapq.heappush(heads, (line.nanos, next(sequence), line, lines))
+    async def refill(log: LogBatches) -> None:
+        if batch := await anext(log, None):
+            buffers.setdefault(log, LogBuffer()).extend([line.nanos for line in batch], batch)
+        else:
+            buffers.pop(log, None)
 
     try:
-        while unopened or heads:
-            if unopened and (not heads or unopened[0][0] <= heads[0][2].time):
-                await advance(unopened.popleft()[1])
-            else:
-                yield heads[0][2]
-                await advance(heapq.heappop(heads)[3])
+        while unopened or buffers:
+            until = min((buffer.times[-1] for buffer in buffers.values()), default=None)
+            if unopened and (until is None or unopened[0][0] <= until):
+                await refill(unopened.popleft()[1])
+                continue
+
+            yield pop_merged_lines(buffers.values(), until)
+            for log in [log for log, buffer in buffers.items() if not buffer.lines]:
+                await refill(log)
     finally:
-        for *_, lines in heads:
-            await lines.aclose()
+        for log in buffers:
+            await log.aclose()

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import aclosing
 from datetime import datetime
 
 from common.aio.keyed_tasks import KeyedTasks
 from common.errors import ShoalError
 from common.protocol.wire import LOG_WINDOW, LogChunk, LogRequest
 from worker.agent.base import TaskContainerHost
+from worker.agent.logs.requested_lines import read_requested_lines
 from worker.agent.tasks.agent import TaskAgent
-from worker.runtime.base import LogLine
+from worker.runtime.base import LogBatches, LogLine
 
-READ_AHEAD_LINES = 512
 CHUNK_SIZE = 256 * 1024  # approximate bytes per message
+LINE_OVERHEAD = 16  # bytes per line in a message
 
 Send = Callable[[LogChunk], Awaitable[None]]
 Line = tuple[datetime, int, bytes]
@@ -49,46 +51,43 @@ class TaskLogSender:
             if request.archive is not None:
                 await self._send_lines(request, self._host.read_archived_logs(request))
             elif container := await self._agent.get_container_id(request.task_id, wait=request.follow):
-                lines = self._host.log(container).read(
-                    follow=request.follow,
-                    tail=request.tail,
-                    since=request.since,
-                    until=request.until,
-                    pattern=request.pattern,
-                )
-                await self._send_lines(request, lines)
+                await self._send_lines(request, read_requested_lines(self._host.log(container), request))
         except* (ShoalError, OSError) as failures:
             error = str(failures.exceptions[0])
         finally:
             self._windows.pop(id, None)
         await self._send(LogChunk(id=id, end=True, error=error))
 
-    async def _send_lines(self, request: LogRequest, lines: AsyncIterator[LogLine]) -> None:
-        queue: asyncio.Queue[Line | None] = asyncio.Queue(READ_AHEAD_LINES)
-        async with asyncio.TaskGroup() as group:
-            group.create_task(_enqueue_lines(queue, lines, request))
-            more = True
-            while more and (first := await queue.get()) is not None:
-                chunk, more = _collect_chunk(queue, first)
-                await self._windows[request.id].acquire()
-                await self._send(LogChunk(id=request.id, lines=chunk))
+    async def _send_lines(self, request: LogRequest, batches: LogBatches) -> None:
+        async with aclosing(batches):
+            async for batch in batches:
+                if not batch:
+                    await self._send_chunk(request.id, [])  # the backlog has ended
+                for lines in _split_into_chunks(batch, request):
+                    await self._send_chunk(request.id, lines)
+
+    async def _send_chunk(self, id: str, lines: list[Line]) -> None:
+        await self._windows[id].acquire()
+        await self._send(LogChunk(id=id, lines=lines))
 
 
-async def _enqueue_lines(queue: asyncio.Queue[Line | None], lines: AsyncIterator[LogLine], request: LogRequest) -> None:
-    streams = {1: request.stdout, 2: request.stderr}
-    async for line in lines:
-        if streams.get(line.stream, True):
-            await queue.put((line.time, line.stream, line.data))
-    await queue.put(None)
-
-
-def _collect_chunk(queue: asyncio.Queue[Line | None], first: Line) -> tuple[list[Line], bool]:
-    """Collect the queued lines, up to about CHUNK_SIZE bytes. The flag is False if the end of the log was reached."""
-    chunk, size = [first], len(first[2])
-    while size < CHUNK_SIZE and not queue.empty():
-        line = queue.get_nowait()
-        if line is None:
-            return chunk, False
-        chunk.append(line)
-        size += len(line[2])
-    return chunk, True
+def _split_into_chunks(batch: list[LogLine], request: LogRequest) -> Iterator[list[Line]]:
+    """Yield the lines of the requested streams, about CHUNK_SIZE bytes at a time."""
+    is_requested = {1: request.stdout, 2: request.stderr}
+    chunk: list[Line] = []
+    size = 0
+    nanos = None
+    for line in batch:
+        if not is_requested[line.stream]:
+            continue
+        if line.nanos != nanos:  # the lines of one write share their time
+            nanos = line.nanos
+            time = line.time
+        chunk.append((time, line.stream, line.data))
+        size += len(line.data) + LINE_OVERHEAD
+        if size >= CHUNK_SIZE:
+            yield chunk
+            chunk = []
+            size = 0
+    if chunk:
+        yield chunk

@@ -1,4 +1,4 @@
-"""Scrapes autoscaling metrics over HTTP, either as a plain number or from a Prometheus exposition.
+"""Fetches URLs for the managers, such as autoscaling metrics: a plain number or a Prometheus exposition.
 
 Requests are made from a task's network namespace, and can reach only the networks that the request names.
 """
@@ -30,16 +30,24 @@ async def scrape_metric(
 ) -> float | str:
     """Return the metric's value, or an error message."""
     try:
-        async with asyncio.timeout(SCRAPE_TIMEOUT):
-            return _parse_value(await _fetch(networks, containers, request), request.metric)
-    except TimeoutError:
-        return f"timed out after {SCRAPE_TIMEOUT:g} seconds"
-    except aiohttp.ClientConnectorError as error:
-        return os.strerror(error.os_error.errno) if error.os_error.errno else "connection failed"
+        return _parse_value(await fetch_from_task(networks, containers, request), request.metric)
     except ShoalError as error:
         return error.message
-    except (aiohttp.ClientError, OSError, ValueError) as error:
+    except ValueError as error:
         return str(error)
+
+
+async def fetch_from_task(networks: LocalNetworkManager, containers: ContainerManager, request: MetricRequest) -> str:
+    """Return the body of a response with status 200. Raises ShoalError."""
+    try:
+        async with asyncio.timeout(SCRAPE_TIMEOUT):
+            return await _fetch(networks, containers, request)
+    except TimeoutError:
+        raise Unavailable(f"timed out after {SCRAPE_TIMEOUT:g} seconds") from None
+    except aiohttp.ClientConnectorError as error:
+        raise Unavailable(os.strerror(error.os_error.errno) if error.os_error.errno else "connection failed") from None
+    except (aiohttp.ClientError, OSError, ValueError) as error:
+        raise Unavailable(str(error) or "connection failed") from None
 
 
 async def _fetch(networks: LocalNetworkManager, containers: ContainerManager, request: MetricRequest) -> str:

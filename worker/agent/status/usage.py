@@ -11,11 +11,14 @@ import random
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 
 from msgspec.structs import replace
 
 from common.protocol import wire
-from worker.agent.status.scrape import scrape_metric
+from worker.agent.status.hostname_lists import HostnameListReader
+from worker.agent.status.load.meter import LoadMeter
+from worker.agent.status.scrape import fetch_from_task, scrape_metric
 from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
 from worker.engine.containers import ContainerManager
 from worker.engine.resource_usage import UsageCounters, UsageSample, UsageSampler
@@ -32,12 +35,19 @@ class UsageReporter:
     """Samples and sends usage. Call `run` for the worker's lifetime and `send_reports` for each session."""
 
     def __init__(
-        self, networks: LocalNetworkManager, proxy: WebProxy, containers: ContainerManager, sampler: UsageSampler
+        self,
+        networks: LocalNetworkManager,
+        proxy: WebProxy,
+        containers: ContainerManager,
+        sampler: UsageSampler,
+        meter: LoadMeter,
     ) -> None:
         self._networks = networks
         self._proxy = proxy
         self._containers = containers
         self._sampler = sampler
+        self._meter = meter
+        self._hostname_lists = HostnameListReader(partial(fetch_from_task, networks, containers))
         self._sample_offset = random.uniform(0.1, 0.9) * REPORT_INTERVAL
         self._pending: deque[wire.Usage] = deque(maxlen=MAX_BUFFERED_REPORTS)
         self._not_empty = asyncio.Event()
@@ -46,11 +56,11 @@ class UsageReporter:
         before, delay = await self._sampler.sample_node(), FIRST_REPORT_DELAY
         is_first = True
         while True:
-            await asyncio.sleep(delay)
+            load = await self._meter.measure(delay)
             sample, at = await self._sampler.sample_node(), int(time.time()) // REPORT_INTERVAL * REPORT_INTERVAL
             report = build_usage_report(at, before, sample, self._service_ids_by_task())
             if not is_first:  # a manager ignores the first report if the previous daemon has reported that interval
-                report = replace(report, history=self._proxy.counters.take_unreported())
+                report = replace(report, history=self._proxy.counters.take_unreported(), load=load)
             is_first = False
 
             self._pending.append(report)
@@ -77,8 +87,12 @@ class UsageReporter:
         updating = request.updating_services
         responses = await self._proxy.task_responses.take_counts(updating) if updating else {}
         history = await self._proxy.counters.read_unreported(request.history_route) if request.history_route else {}
-        notable = self._proxy.notable_requests.list_latest(request.notable_routes) if request.notable_routes else None
+        hostname_list = await self._hostname_lists.read(request.hostname_list) if request.hostname_list else None
+        notable = None
+        if request.notable_routes:
+            notable = self._proxy.notable_requests.list_latest(request.notable_routes, request.notable_filter)
         return wire.LoadReport(
+            hostname_list=hostname_list,
             id=request.id,
             at=at,
             tasks=tasks,

@@ -25,7 +25,7 @@ from common.model.task import UNIX_SOCKET_PORT
 from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
 from common.reasons import Reason
-from worker.agent.base import ObservedContainer, TaskContainerHost
+from worker.agent.base import ObservedContainer, PredecessorFillsDisk, TaskContainerHost
 from worker.agent.metrics import SessionMetrics
 from worker.agent.networks.draining import (
     VIP_DRAIN_TIME,
@@ -47,6 +47,13 @@ DELIVERY_RETRY_DELAY = 5.0  # seconds
 RETRY_BACKOFF = (0.5, 30.0)  # initial and maximum seconds, for stop and remove
 
 log = structlog.get_logger()
+
+
+def _find_reason(error: Exception) -> str:
+    if isinstance(error, PredecessorFillsDisk):
+        return Reason.PREDECESSOR_FILLS_DISK
+    is_denied = any(isinstance(leaf, PullDenied) for leaf in leaf_exceptions(error))
+    return Reason.PULL_DENIED if is_denied else ""
 
 
 @dataclass(eq=False)
@@ -101,8 +108,7 @@ class TaskActionExecutor:
         except Exception as error:  # noqa: BLE001 (one task's failure must not stop the daemon)
             message = describe_failure(error)
             log.warning("task failed", action=action.kind, error=message)
-            is_denied = any(isinstance(leaf, PullDenied) for leaf in leaf_exceptions(error))
-            self.report(TaskActionResult(action=action, error=message, reason=Reason.PULL_DENIED if is_denied else ""))
+            self.report(TaskActionResult(action=action, error=message, reason=_find_reason(error)))
         else:
             self.report(TaskActionResult(action=action, observed=observed))
 

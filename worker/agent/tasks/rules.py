@@ -245,6 +245,7 @@ def next_status(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
             or _report_early_ports(tracked)
             or _report_reload_error(tracked)
             or _report_log_server_error(tracked, tracked.observed)
+            or _report_limit_counters(tracked, tracked.observed)
             or _report_hostname(tracked, tracked.observed)
         )
     return _advance_exited(tracked, now)
@@ -370,6 +371,13 @@ def _report_log_server_error(tracked: TrackedTask, observed: ObservedContainer) 
     return replace(tracked.status, log_server_error=error) if error != tracked.status.log_server_error else None
 
 
+def _report_limit_counters(tracked: TrackedTask, observed: ObservedContainer) -> TaskStatus | None:
+    status = tracked.status
+    if (status.memory_kills, status.failed_forks) == (observed.memory_kills, observed.failed_forks):
+        return None
+    return replace(status, memory_kills=observed.memory_kills, failed_forks=observed.failed_forks)
+
+
 def _report_hostname(tracked: TrackedTask, observed: ObservedContainer) -> TaskStatus | None:
     """Add the hostname to a status that version 0.2.0 or earlier reported."""
     hostname = hostname_to_report(tracked.task, observed.hostname)
@@ -433,7 +441,7 @@ def with_stop_reason(status: TaskStatus, reason: StopReason) -> TaskStatus:
 
 
 def _shutdown_status(tracked: TrackedTask, now: datetime) -> TaskStatus:
-    """Return the status of a task that `should_stop`. It has a reason only if this node changed the desired state."""
+    """Return the status of a task that `should_stop`."""
     status = build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     return replace(status, stop_reason=tracked.task.stop_reason if tracked.task else "")
 
@@ -448,7 +456,8 @@ def _exit_status(tracked: TrackedTask, now: datetime) -> TaskStatus:
     assert tracked.observed is not None
     if tracked.observed.exit_code == 0:
         return build_task_status(tracked, TaskState.COMPLETE, "finished", now)
-    return _exit_failure_status(tracked, now, describe_oom_kill(tracked.task) if tracked.observed.oom_killed else "")
+    reason = describe_oom_kill(tracked.observed.memory_kills) if tracked.observed.oom_killed else ""
+    return _exit_failure_status(tracked, now, reason)
 
 
 def _is_one_off(task: Task | None) -> bool:
@@ -560,6 +569,8 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         volume_paths=observed.volume_paths if _retains_data(tracked.task) else None,
         restore_error=observed.restore_error or tracked.status.restore_error,
         log_server_error=observed.log_server_error,
+        memory_kills=observed.memory_kills,
+        failed_forks=observed.failed_forks,
         stateless=observed.stateless and _may_start_first_by_default(tracked.task),
         has_writable_mount=not observed.stateless,
         healthy=tracked.health in ("", "healthy"),

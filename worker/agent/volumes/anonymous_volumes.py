@@ -136,6 +136,7 @@ def _find_same_spec_container(previous: Iterable[Container], task: Task, assignm
     """Return the ID of the newest container with the same task spec, or "". Its writable layer includes those of its predecessors."""
     tasks = ((container, assignments.tasks.get(container.labels[TASK_LABEL])) for container in previous)
     same = [container for container, other in tasks if other is not None and other.spec == task.spec]
+    same = [container for container in same if not container.removing]
     return max(same, key=lambda container: container.record.created).id if same else ""
 
 

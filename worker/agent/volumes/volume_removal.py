@@ -1,4 +1,8 @@
-"""Removes volumes at the cluster's request once no local container uses them, and lists the remaining ones for the managers."""
+"""Removes volumes at the cluster's request, and lists the remaining ones for the managers.
+
+A request waits for the containers of tasks, which the cluster removes. If a standalone container mounts the volume, the node declines
+the request for good. Otherwise recreating that container, perhaps weeks later, would delete its data.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from common.specs.anonymous_volumes import parse_requested_slots, service_anonym
 from common.volume_retention import is_deleted_with_slots
 from worker.agent.volumes.slot_volume_retention import read_slot_volume
 from worker.engine.container.container import SERVICE_NAME_LABEL
-from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
+from worker.volumes.base import ANONYMOUS_LABEL, DECLINED_REMOVAL_LABEL, VolumeInfo
 from worker.volumes.local import LocalVolumeStore
 
 log = structlog.get_logger()
@@ -37,10 +41,16 @@ RETRY_DELAY = 1.0  # seconds, for volumes that are in use
 class VolumeRemover:
     """Processes volume removal requests. `completed_ids` lists the requests fulfilled on this node, for the managers."""
 
-    def __init__(self, volumes: LocalVolumeStore, node_id: Callable[[], str]) -> None:
+    def __init__(
+        self,
+        volumes: LocalVolumeStore,
+        node_id: Callable[[], str],
+        has_standalone_container: Callable[[str], bool] = lambda name: False,
+    ) -> None:
         self.completed_ids: tuple[str, ...] = ()
         self._volumes = volumes
         self._node_id = node_id
+        self._has_standalone_container = has_standalone_container
         self._cached_listing: Sequence[VolumeInfo] = ()  # cache key for the next three fields, which are read often
         self._volume_names: list[str] | None = []
         self._stack_names: list[str] = []
@@ -115,7 +125,10 @@ class VolumeRemover:
         except NotFound:
             return True
         except Conflict:
-            return False
+            if not self._has_standalone_container(name):
+                return False
+            log.warning("keeping a volume that a standalone container mounts", volume=name)
+            await self._volumes.update_labels(name, {DECLINED_REMOVAL_LABEL: removal.created_at.isoformat()})
         return True
 
 
@@ -132,4 +145,13 @@ def _matches_request(volume: VolumeInfo, removal: Volume) -> bool:
     """Return whether the request applies to this volume. A request without a stack matches a volume of any stack."""
     stack = removal.spec.labels.get(STACK_LABEL)
     same_stack = stack is None or (volume.labels or {}).get(STACK_LABEL) == stack
-    return same_stack and datetime.fromisoformat(volume.created_at) <= removal.created_at
+    is_older = datetime.fromisoformat(volume.created_at) <= removal.created_at
+    return same_stack and is_older and not _has_declined(volume, removal)
+
+
+def _has_declined(volume: VolumeInfo, removal: Volume) -> bool:
+    """A request lasts until all nodes have confirmed it, so this node may see it again after the container was removed."""
+    try:
+        return removal.created_at <= datetime.fromisoformat((volume.labels or {})[DECLINED_REMOVAL_LABEL])
+    except (KeyError, TypeError, ValueError):  # users can set any label
+        return False

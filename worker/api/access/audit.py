@@ -14,6 +14,7 @@ import msgspec
 from aiohttp import web
 
 from common.api.http import Handler, client_address
+from common.api.http_connection import is_anonymous
 from common.auth import caller
 from common.errors import InvalidArgument
 from common.masking import mask_credentials
@@ -35,9 +36,9 @@ _UNAUDITED_WRITES = re.compile(
     r"/auth|/session|/dashboard/(project|ticket)|/containers/[^/]+/(wait|resize)|/exec/[^/]+/resize|/build/cancel"
     r"|/v2/.+/blobs/uploads/?.*|/shoal/v1/(build/agent|checkup|repository(/deploy)?|cluster/stacks/[^/]+/selection)"
 )
-_SENSITIVE_READS = re.compile(  # reads that enter a container, or expose its files, an image or the cluster's keys
+_SENSITIVE_READS = re.compile(  # reads that enter a container, or expose its files, an image, stored values or keys
     r"/containers/[^/]+/(attach/ws|archive|export)|/dashboard/exec/[^/]+|/images(/.+)?/get|/shoal/v1/cluster/backup|/swarm/unlockkey"
-    r"|/shoal/v1/volumes/download"
+    r"|/shoal/v1/volumes/download|/shoal/v1/cluster/stacks/[^/]+/variables/values"
 )
 
 
@@ -94,7 +95,7 @@ class AuditLog:
             **{
                 name: mask_credentials(request.query[name])[:MAX_FIELD_LENGTH]
                 for name in _LOGGED_PARAMETERS
-                if name in request.query
+                if not is_anonymous(request) and name in request.query  # parsing a long query is slow
             },
             "status": status,
             "seconds": round(seconds, 3),

@@ -18,14 +18,13 @@ from typing import NamedTuple
 from aiohttp import web
 
 from common.api.http import Handler, client_address
+from common.api.response_masking import mask_for_viewer
 from common.auth import caller, route_policy, tickets
 from common.auth.caller import Caller
-from common.auth.command_redaction import ValueReader
-from common.auth.redaction import redact_response
+from common.auth.value_redaction import ValueReader
 from common.errors import Forbidden, Unauthorized
 from common.identity.tls import ROLES_BY_OU
 from common.protocol.users_api import USER_OU
-from worker.api.access.private_values import VALUE_READER
 from worker.api.domain.visit import find_domain_visit
 from worker.api.http import route_name
 from worker.api.transport.tls import ApiTls
@@ -75,9 +74,10 @@ class ApiAuthenticator:
         authorize_route(request, identity)
         if key := tickets.write_ticket_key(request):
             await self._users.redeem_write_ticket(key, at_domain=find_domain_visit(request) is not None)
-        request[VALUE_READER] = self._read_values
         with self._users.track_connection(credential, request):
-            return await redact_response(await handler(request), identity, self._read_values)
+            if identity.role == caller.VIEW:
+                return await mask_for_viewer(request, handler, self._read_values)
+            return await handler(request)
 
     async def _authenticate_user(self, request: web.Request, connection: ssl.SSLObject) -> AuthenticatedUser | None:
         """Return the cluster user's credential, or None for a certificate signed by --tls-ca. Raises Unauthorized and Unavailable."""

@@ -19,6 +19,7 @@ from common.errors import Forbidden
 from common.fs.gitsource import is_download_url, parse_git_url
 from common.net.registry_address import is_local_registry, local_registry_domain
 from common.protocol.registry_api import REPOSITORY_OWNER_PATH
+from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference, parse_reference
 from worker.api.access.preview_access import PreviewAccess
@@ -46,6 +47,10 @@ class DeployRoleImageAccess:
         """Check that `name` is in a repository of the caller's stacks. An image ID never is."""
         if caller.current_caller().role == DEPLOY:
             await self._require_own_stack(name)
+
+    async def fetch_cluster_credentials(self) -> dict[str, str]:
+        """Return the cluster's X-Registry-Auth headers that the caller's services can use, by registry."""
+        return msgspec.json.decode(await self.manager.call("GET", REGISTRY_CREDENTIALS_PATH), type=dict[str, str])
 
     async def check_new_name(self, source: str, name: str) -> None:
         """If `name` belongs to a preview, check that `source` is no other stack's image, and register the preview."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from typing import Any, Protocol
 
 import msgspec
@@ -11,14 +12,15 @@ from msgspec.structs import force_setattr
 
 from common.api import http
 from common.backup_keys import parse_backup_key
-from common.errors import ShoalError
+from common.errors import ShoalError, Unavailable
 from common.masking import mask_credentials
 from common.model import Target
 from common.model.base import EngineSpec
+from common.responses.nodes import NodeFailureJson
 from worker.api.images.registries import stream_json_messages
 from worker.storage.backups.operations import BackupOperations, TargetRef
 from worker.storage.backups.repository import ProgressMessages
-from worker.storage.backups.snapshots import RestorePlan
+from worker.storage.backups.snapshots import BackupSnapshot, RestorePlan
 
 VOLUMES_PATH = "/shoal/v1/volumes"
 
@@ -101,6 +103,20 @@ class CheckBackupRepoRequest(BackupRequestBase, frozen=True, kw_only=True):
     require_fit: bool = False
 
 
+class SnapshotListing(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """Holds a target's snapshots, oldest first. `unreachable` names the nodes whose directories could not be read."""
+
+    snapshots: Sequence[BackupSnapshot]
+    unreachable: list[NodeFailureJson] = []
+
+    def require_snapshots(self) -> Sequence[BackupSnapshot]:
+        """Raise Unavailable instead of returning an empty list that may be wrong."""
+        if self.unreachable and not self.snapshots:
+            failure = self.unreachable[0]
+            raise Unavailable(f"cannot list the backups on node {failure['Node']}: {failure['Reason']}")
+        return self.snapshots
+
+
 class BackupExecutor(Protocol):
     """Executes backup requests, either on this node or on the node that has the volume."""
 
@@ -113,7 +129,7 @@ class BackupExecutor(Protocol):
 
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages: ...
 
-    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any: ...
+    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> SnapshotListing: ...
 
 
 class LocalBackupExecutor:
@@ -173,8 +189,9 @@ class LocalBackupExecutor:
             require_fit=request.require_fit,
         )
 
-    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
-        return await self._backups.list_snapshots(request.resolved_target, request.volume, request.key)
+    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> SnapshotListing:
+        snapshots = await self._backups.list_snapshots(request.resolved_target, request.volume, request.key)
+        return SnapshotListing(snapshots=snapshots)
 
 
 def backup_routes(executor: BackupExecutor) -> list[web.RouteDef]:
@@ -184,10 +201,11 @@ def backup_routes(executor: BackupExecutor) -> list[web.RouteDef]:
         return await stream_json_messages(request, executor.back_up(await http.read_json(request, BackupRequest)))
 
     async def snapshots(request: web.Request) -> web.Response:
-        """List snapshots. This is a POST because a target address may contain a password."""
-        return http.json_response(
-            await executor.list_snapshots(await http.read_json(request, ListBackupSnapshotsRequest))
-        )
+        """List snapshots, and with `nodes` also the unreachable nodes. This is a POST because a target may contain a password."""
+        listing = await executor.list_snapshots(await http.read_json(request, ListBackupSnapshotsRequest))
+        if http.query_bool(request, "nodes"):
+            return http.json_response(listing)
+        return http.json_response(listing.require_snapshots())
 
     async def restore(request: web.Request) -> web.StreamResponse:
         return await stream_json_messages(

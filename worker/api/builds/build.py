@@ -51,9 +51,10 @@ from worker.builder.base import (
 )
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.content import select_tree_context
+from worker.builder.unattended import is_unattended
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
-from worker.images.distribution.credentials import credentials_from_headers
+from worker.images.distribution.credentials import AUTH_HEADER, RegistryCredentials, credentials_from_headers
 from worker.images.distribution.progress import TransferProgressReporter, stream_progress
 from worker.images.job_types import ExportRootJob
 from worker.images.jobs import stream_subprocess_job
@@ -176,7 +177,8 @@ class _BuildEndpoints:
         """
         if _wants_buildkit_trace(request) and (id := request.query.get("session")):
             return await self.buildkit.frontend.get_session(id)
-        return _HeaderClient(request, _parse_secrets(request), self.agents)
+        stored = await self.access.fetch_cluster_credentials() if is_unattended() else {}
+        return _HeaderClient(request, _parse_secrets(request), self.agents, stored)
 
     async def _run_build(
         self,
@@ -414,7 +416,7 @@ def _create_formatter(
 
 
 def _error_detail(error: ShoalError) -> dict[str, Any]:
-    if error.code in (ErrorCode.WHOLE_CONTEXT_NEEDED, ErrorCode.KEPT_BASE_UNAVAILABLE):
+    if error.code in (ErrorCode.WHOLE_CONTEXT_NEEDED, ErrorCode.KEPT_BASE_UNAVAILABLE, ErrorCode.FORBIDDEN):
         return {"reason": error.code, "message": error.message}
     code = {"code": error.exit_code} if isinstance(error, BuildFailed) else {}
     return {**code, "message": error.message}
@@ -497,8 +499,11 @@ def _parse_secrets(request: web.Request) -> dict[str, bytes]:
 class _HeaderClient(StaticBuildClient):
     """Reads registry credentials from X-Registry-Config and reaches SSH agents over separate connections."""
 
-    def __init__(self, request: web.Request, secrets: dict[str, bytes], agents: SshAgentBroker) -> None:
+    def __init__(
+        self, request: web.Request, secrets: dict[str, bytes], agents: SshAgentBroker, stored: dict[str, str]
+    ) -> None:
         super().__init__(secrets)
+        self._stored = stored
         self._request = request
         self._agents = agents
         self._user = caller.current_caller().name
@@ -506,6 +511,9 @@ class _HeaderClient(StaticBuildClient):
     async def get_credentials(self, registry: str) -> Any:
 
         return credentials_from_headers(self._request.headers, registry)
+
+    def get_cluster_credentials(self, registry: str) -> RegistryCredentials:
+        return credentials_from_headers({AUTH_HEADER: self._stored.get(registry, "")}, registry)
 
     async def has_ssh_agent(self, id: str) -> bool:
         return id in self._request.query.getall("ssh", [])

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from types import MappingProxyType
 from urllib.parse import quote
 
@@ -15,7 +16,9 @@ from common.api.relay import forwardable_headers, relay_response
 from common.auth import caller
 from common.auth.caller import FORWARDED_HEADER
 from common.auth.route_policy import MANAGERS, ROUTE_POLICY, has_route_flag
+from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.names import STACK_LABEL
+from common.identity.client import read_or_raise
 from common.model import Deployment
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.settings import DaemonSettings
@@ -50,6 +53,19 @@ async def forward_to_manager(
         lambda: _forward_once(manager, request, path, body, extra_headers),
         is_repeatable=lambda: request.method == "GET" and not http.has_response_started(request),
     )
+
+
+async def call_manager_for_client(
+    manager: LocalManagerClient, request: web.Request, method: str, path: str, **params: str
+) -> bytes:
+    """Like `LocalManagerClient.call`, but the manager checks permissions and masks its response as for a forwarded request."""
+    headers = {FORWARDED_HEADER: "{}.{}".format(*api_version_of_request(request))}
+
+    async def call() -> bytes:
+        async with manager.request(method, path, params=params, headers=headers) as response:
+            return await read_or_raise(response)
+
+    return await manager.retry_while_starting(call, is_repeatable=lambda: method == "GET")
 
 
 async def _forward_once(
@@ -119,9 +135,9 @@ def deploy_routes(
             )
             lookup = ClusterImageLookup(request.match_info["name"], images, manager, pool)
             deployment = replace(deployment, compose_projects=[], built_services=[*deployment.images])
-            is_admin = caller.current_caller().role == caller.ADMIN
-            if is_admin and deployment.import_choice and not await lookup.is_stack_deployed():
-                deployment = await with_compose_projects(deployment, request.match_info["name"], manager, pool)
+            if _searches_compose_projects(deployment) and not await lookup.is_stack_deployed():
+                with _acting_as_daemon():
+                    deployment = await with_compose_projects(deployment, request.match_info["name"], manager, pool)
             deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials, lookup)
         if settings.dev:
             notes = [*deployment.notes, *describe_bypassed_builds(deployment, lookup)]
@@ -147,6 +163,24 @@ def deploy_routes(
         web.post(f"{_STACKS_PATH}/{{name}}", deploy),
         web.post(f"{_STACKS_PATH}/{{name}}/run", run_one_off),
     ]
+
+
+def _searches_compose_projects(deployment: Deployment) -> bool:
+    """A confined commit cannot import Docker's data, but must not start empty next to it either."""
+    identity = caller.current_caller()
+    if identity.is_repository:
+        return deployment.import_choice == ASK_ABOUT_IMPORT
+    return identity.role == caller.ADMIN and bool(deployment.import_choice)
+
+
+@contextmanager
+def _acting_as_daemon() -> Iterator[None]:
+    identity = caller.current_caller()
+    caller.set_caller(caller.DAEMON)
+    try:
+        yield
+    finally:
+        caller.set_caller(identity)
 
 
 def _stack_volume_names(volumes: LocalVolumeStore, stack: str, deployment: Deployment) -> list[str]:

@@ -19,6 +19,7 @@ class SwarmJoinRequest(Spec, frozen=True, kw_only=True):
     remote_addrs: list[str] = []
     join_token: str = ""
     availability: str = "active"
+    skip_link_test: bool = False  # `cluster create` tests all new nodes together
 
 
 class SwarmUnlockRequest(Spec, frozen=True, kw_only=True):
@@ -54,6 +55,7 @@ class SwarmEndpoints:
             advertise=body.advertise_addr,
             data_path=body.data_path_addr,
             availability=body.availability or "active",
+            tests_links=not body.skip_link_test,
         )
         return http.json_response({"Warnings": warnings}) if warnings else http.empty_response(200)
 

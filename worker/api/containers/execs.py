@@ -12,7 +12,7 @@ from common.errors import NotFound, ShoalError
 from common.model.base import EngineSpec
 from common.settings import DaemonSettings
 from worker.api.containers.streams import WebSocketAttachClient, parse_console_size, socket_fd
-from worker.api.http import hijack, stream_content_type
+from worker.api.http import HijackedConnection, hijack, stream_content_type
 from worker.api.transport.attachment import (
     DEFAULT_DETACH_KEYS,
     AttachClientConnection,
@@ -94,13 +94,20 @@ class _ExecEndpoints:
     ) -> None:
         try:
             self.execs.reserve_for_start(instance)
-            streams = await self.execs.start(instance, options.console_size)
+            can_splice = isinstance(client, HijackedConnection)
+            streams = await self.execs.start(instance, options.console_size, has_output_pipes=can_splice)
         except ShoalError as error:  # headers are already sent, so use the stream, as Docker does
             text = f"{error.message}\r\n".encode()
             await (client.send(text) if options.tty else client.send_frame(2, text))
             return
-        attachment = StdioAttachment(client, streams, attach, self.settings.root)
-        outcome = await attachment.run(connection)
+        assert instance.handle is not None
+        attachment = StdioAttachment(client, streams, attach, self.settings.root, instance.handle.output_pipes)
+        try:
+            outcome = await attachment.run(connection)
+        except Exception:
+            instance.has_stream_failed = True
+            raise
+        instance.has_stream_failed = outcome is AttachOutcome.FAILED
         if outcome is AttachOutcome.DETACHED:
             self.execs.publish_detach_event(instance)
         elif outcome is AttachOutcome.ENDED:

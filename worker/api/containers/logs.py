@@ -5,13 +5,17 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncGenerator, Iterable
 from dataclasses import dataclass
+from functools import lru_cache
 from urllib.parse import quote_plus
 
 from aiohttp import web
 
-from common.api.http import query_bool, query_pattern, stream_response
+from common.api.http import query_bool, stream_response
+from common.api.log_query import confirm_log_search, parse_log_search
 from common.api.timestamps import parse_timestamp_ns
 from common.errors import InvalidArgument, Unsupported
+from common.protocol.log_context import LogContext
+from common.protocol.log_frames import frame_log_messages
 from worker.api.http import stream_content_type
 from worker.engine.container.container import Container
 from worker.engine.containers import ContainerManager
@@ -38,13 +42,14 @@ class _LogFormat:
     details: bytes
 
     def encode(self, lines: Iterable[LogLine]) -> bytes:
-        return b"".join(self._encode_line(line) for line in lines if line.stream in self.streams)
-
-    def _encode_line(self, line: LogLine) -> bytes:
-        data = self.details + line.data
+        selected = [line for line in lines if line.stream in self.streams]
         if self.timestamps:
-            data = format_log_timestamp(line.nanos) + b" " + data
-        return bytes((line.stream, 0, 0, 0)) + len(data).to_bytes(4, "big") + data if self.multiplexed else data
+            messages = [format_log_timestamp(line.nanos) + b" " + self.details + line.data for line in selected]
+        else:
+            messages = [self.details + line.data for line in selected]
+        if self.multiplexed:
+            messages = frame_log_messages([line.stream for line in selected], messages)
+        return b"".join(messages)
 
 
 def routes(runtime: ConmonRuntime, containers: ContainerManager) -> list[web.RouteDef]:
@@ -54,13 +59,10 @@ def routes(runtime: ConmonRuntime, containers: ContainerManager) -> list[web.Rou
         bounds = _parse_tail(request), _parse_time(request, "since"), _parse_time(request, "until")
         if not is_log_readable(container.host_config.log_config):
             raise LogsNotReadable("configured logging driver does not support reading")
-        pattern = query_pattern(request, "grep")
-        chunks = _stream_logs(runtime, container, log_format, query_bool(request, "follow"), pattern, *bounds)
+        pattern, context = parse_log_search(request)
+        chunks = _stream_logs(runtime, container, log_format, query_bool(request, "follow"), pattern, context, *bounds)
         content_type = stream_content_type(request, multiplexed=log_format.multiplexed)
-        # Without the header, clients assume that `grep` was ignored.
-        return await stream_response(
-            request, chunks, content_type, headers={"Shoal-Filtered": "1"} if pattern else None
-        )
+        return await stream_response(request, chunks, content_type, headers=confirm_log_search(pattern, context))
 
     return [web.get("/containers/{id}/logs", logs)]
 
@@ -71,12 +73,14 @@ async def _stream_logs(
     log_format: _LogFormat,
     follow: bool,
     pattern: str,
+    context: LogContext,
     tail: int,
     since: int | None,
     until: int | None,
 ) -> AsyncGenerator[bytes, None]:
     log = runtime.log(container.id, container.log_path)
-    async for batch in log.read_batches(follow=follow, tail=tail, since=since, until=until, pattern=pattern):
+    batches = log.read_batches(follow=follow, tail=tail, since=since, until=until, pattern=pattern, context=context)
+    async for batch in batches:
         if data := log_format.encode(batch):
             yield data
 
@@ -106,7 +110,12 @@ def _parse_time(request: web.Request, name: str) -> int | None:
 def format_log_timestamp(nanos: int) -> bytes:
     """Format a time as RFC 3339 in UTC with nanosecond precision."""
     seconds, rest = divmod(nanos, _NANOS_PER_SECOND)
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)).encode() + b".%09dZ" % rest
+    return b"%s.%09dZ" % (_format_second(seconds), rest)
+
+
+@lru_cache(maxsize=1)
+def _format_second(seconds: int) -> bytes:
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)).encode()
 
 
 def _format_details(container: Container) -> bytes:

@@ -104,12 +104,14 @@ def container_top_routes(runtime: ConmonRuntime, containers: ContainerManager) -
     """Return the route for GET /containers/{id}/top, which filters the host's `ps` output as Docker does."""
 
     async def top(request: web.Request) -> web.StreamResponse:
-        container = containers.get(request.match_info["id"])
+        # The node that the client calls checks this, even if the container is on another one.
         arguments = request.query.get("ps_args") or "-ef"
         if caller.current_caller().role != ADMIN and arguments not in _NON_ADMIN_PS_ARGS:
             raise Forbidden(
                 f"only admins are allowed to pass custom ps arguments: omit them, or use {_NON_ADMIN_PS_ARGS[1]}"
             )
+
+        container = containers.get(request.match_info["id"])
         if len(arguments) > _MAX_PS_ARGS_LENGTH:
             raise InvalidArgument(f"ps arguments exceed the limit of {_MAX_PS_ARGS_LENGTH} characters")
         if renamed := _RENAMED_PID.search(arguments):

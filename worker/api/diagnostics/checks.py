@@ -22,6 +22,7 @@ from common.identity import NodeIdentity
 from common.identity.certificate import Certificate
 from common.protocol.checkup import (
     ERROR,
+    LOW_DISK_PREFIX,
     MEMBERSHIP,
     PROGRAMS,
     REPAIRED,
@@ -68,10 +69,10 @@ def check_membership(context: NodeCheckContext) -> Iterator[DoctorFinding]:
 
 
 def check_disk(context: NodeCheckContext) -> Iterator[DoctorFinding]:
-    devices = {directory.stat().st_dev: directory for directory in (context.settings.state, context.settings.root)}
-    for directory in devices.values():
-        stats = measure_root_filesystem(directory)
-        yield from check_free_space(directory, stats, is_development=context.settings.dev)
+    root, state = context.settings.root, context.settings.state
+    yield from check_free_space(root, measure_root_filesystem(root), is_development=context.settings.dev)
+    if state.stat().st_dev != root.stat().st_dev:
+        yield from check_free_space(state, os.statvfs(state), prefix="the runtime directory ")
     yield from check_volume_pool(VolumePoolLayout(context.settings.root))
 
 
@@ -90,7 +91,7 @@ def check_volume_pool(pool: VolumePoolLayout) -> Iterator[DoctorFinding]:
 
 
 def check_free_space(
-    directory: Path, stats: os.statvfs_result, *, is_development: bool = False
+    directory: Path, stats: os.statvfs_result, *, is_development: bool = False, prefix: str = LOW_DISK_PREFIX
 ) -> Iterator[DoctorFinding]:
     command = OLD_BUILDS_COMMAND if is_development else "shoal system prune"
     step = f"check usage with `shoal system df`, and remove unused data with `{command}`"
@@ -99,7 +100,7 @@ def check_free_space(
         if free < total * _MIN_FREE_DISK_RATIO:
             level = ERROR if free < total * _MIN_FREE_DISK_RATIO / 10 else WARNING
             text = (
-                f"the file system of {directory} has only {free / total:.1%} free {resource}: image pulls and "
+                f"{prefix}{directory} has only {free / total:.1%} free {resource}: image pulls and "
                 "container writes fail when it is full"
             )
             yield DoctorFinding(level=level, topic="disk", text=text, next=step)
@@ -237,7 +238,7 @@ def changed_sysctl_findings(names: Iterable[str], *, repaired: bool) -> Iterator
         step = (
             ""
             if repaired
-            else f"run `shoal doctor --repair`; to make it permanent, add {setting}={expected} to a file in /etc/sysctl.d"
+            else f"run `shoal doctor --repair`; if a file in /etc/sysctl.d sets {setting}, remove that line"
         )
         yield DoctorFinding(level=REPAIRED if repaired else ERROR, topic="forwarding", text=text, next=step)
 

@@ -8,9 +8,9 @@ from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
 from common.text.addresses import parse_unmapped_ip
+from common.web.forwarded import MAX_TRUSTED_HOPS
 
 Networks = Sequence[IPv4Network | IPv6Network]
-MAX_TRUSTED_HOPS = 4  # as for routes (worker/proxy/frontends.py)
 _PROXY_HEADER = struct.Struct("!12sBBH")  # signature, version and command, family and protocol, remaining length
 _PROXY_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 _ADDRESS_SIZES = {0x11: 4, 0x21: 16}  # TCP over IPv4 and IPv6

@@ -7,8 +7,8 @@ import resource
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from common.api.anonymous_budget import source_of_address
 from common.limits import current_limits
-from worker.api.domain.failed_sign_ins import source_of_address
 from worker.host.host import memory_bytes
 
 _MAX_CONNECTIONS = 1024
@@ -53,10 +53,10 @@ class VisitorConnections:
         finally:
             self._forget(visitor, scope)
 
-    def close_all(self) -> None:
+    def close_all(self, delay: float = 0.0) -> None:
         for visitor in [*self._by_visitor]:
             while visitor in self._by_visitor:
-                self._close_newest(visitor)
+                self._close_newest(visitor, delay)
 
     def _make_room_for(self, visitor: str) -> None:
         largest = max(self._by_visitor, key=self._count_of, default=visitor)
@@ -67,10 +67,10 @@ class VisitorConnections:
     def _count_of(self, visitor: str) -> int:
         return len(self._by_visitor.get(visitor, ()))
 
-    def _close_newest(self, visitor: str) -> None:
+    def _close_newest(self, visitor: str, delay: float = 0.0) -> None:
         scope = self._by_visitor[visitor][-1]
         self._forget(visitor, scope)
-        scope.reschedule(asyncio.get_running_loop().time())
+        scope.reschedule(asyncio.get_running_loop().time() + delay)
 
     def _forget(self, visitor: str, scope: asyncio.Timeout) -> None:
         scopes = self._by_visitor.get(visitor, [])

@@ -1,4 +1,4 @@
-"""Limits what anonymous visitors of the dashboard's domain can cause in the audit log and at the identity provider.
+"""Limits what anonymous clients can cause in the audit log and at the identity provider.
 
 A credential is always checked first, so a valid one is never refused, even from an address that is over the limit.
 """
@@ -6,7 +6,6 @@ A credential is always checked first, so a valid one is never refused, even from
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import math
 from collections import Counter
 from collections.abc import AsyncIterator
@@ -17,6 +16,8 @@ import structlog
 from aiohttp import web
 
 from common.api import http
+from common.api.anonymous_budget import source_of_address
+from common.api.http_connection import is_anonymous
 from common.auth import caller, tickets
 from common.errors import ShoalError, Unauthorized
 from common.reasons import ERROR_CODE_HEADER, ErrorCode
@@ -28,16 +29,8 @@ FAILURE_WINDOW = 60.0  # seconds
 MAX_FAILURES_PER_SOURCE = 10  # per window
 MAX_FAILURES = 300  # per window, of all sources; this bounds the table
 PROVIDER_FAILURE_PAUSE = 1.0  # seconds by which the response to a failed single sign-on is delayed
-_IPV6_SOURCE_PREFIX = 64  # one subscriber has at least this network
 
 log = structlog.get_logger()
-
-
-def source_of_address(address: str) -> str:
-    """Return what the limits apply to: an IPv4 address, or an IPv6 address's network."""
-    if ":" not in address:
-        return address
-    return str(ipaddress.ip_network((address, _IPV6_SOURCE_PREFIX), strict=False))
 
 
 class FailedSignInLimit:
@@ -64,11 +57,12 @@ class FailedSignInLimit:
 
     @web.middleware
     async def limit_failures(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
-        """Keep failures over the limit out of the audit log, and answer those of a credential with status 429.
+        """Keep failures over the limit out of the audit log, and at the domain answer those of a credential with status 429.
 
         Install this outside the middleware that turns errors into responses.
         """
-        if find_domain_visit(request) is None:
+        at_domain = find_domain_visit(request) is not None
+        if not (at_domain or is_anonymous(request)):
             return await handler(request)
 
         caller.set_caller(caller.DAEMON)  # the previous request on this connection may have been a user's
@@ -83,14 +77,14 @@ class FailedSignInLimit:
 
         request[SKIP_AUDIT_KEY] = True
         self._warn_once(address)
-        if response.status == Unauthorized.status and _has_credential(request):
+        if at_domain and response.status == Unauthorized.status and _has_credential(request):
             return _too_many_failures(math.ceil(self._window_end - now))
         return response
 
     def _warn_once(self, address: str) -> None:
         if not self._has_warned:
             self._has_warned = True
-            log.warning("too many failed sign-ins at the dashboard's domain, not auditing all", address=address)
+            log.warning("too many failed sign-ins, not auditing all", address=address)
 
 
 class ProviderQueue:

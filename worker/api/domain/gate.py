@@ -8,12 +8,13 @@ from functools import cached_property
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
-from common.api import http, unauthenticated
+from common.api import http
 from common.errors import Forbidden, NotFound, Unauthorized, Unavailable
 from common.protocol.domain_listener import DomainListenerConfig
 from common.web import dashboard
+from common.web.service_routes import CLUSTER_PROBE_PATH, DASHBOARD_PROBE_SCHEME, PROBE_SCHEME_HEADER
 from worker.api.domain.addresses import Networks, find_forwarded_address, is_in_networks, parse_networks
-from worker.api.domain.visit import DomainVisit, allow_body, find_domain_visit
+from worker.api.domain.visit import DomainVisit, find_domain_visit, is_outage_visit
 
 HSTS = "max-age=31536000"  # without includeSubDomains, because those belong to the stacks
 
@@ -41,7 +42,7 @@ class DomainGate:
         for request in self._open_requests.values():
             address = self._find_address(request)
             if not self._is_allowed(address):
-                http.abort_request(request, _not_allowed_error(address))
+                http.abort_request(request, self._not_allowed_error(address))
 
     @web.middleware
     async def check_request(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
@@ -51,23 +52,26 @@ class DomainGate:
         if visit is None:
             return await handler(request)
 
-        allow_body(request, request.content_length or 0)
         address = self._find_address(request)
         request[http.FORWARDED_ADDRESS] = address
         if not _has_domain_as_host(request, visit):
             return http.json_response({"message": f"this connection serves only {visit.domain.hostname}"}, 421)
+        if is_outage_visit(request):
+            raise Unavailable("the cluster's managers have no quorum: try again later")
+        if request.rel_url.raw_path == CLUSTER_PROBE_PATH:  # the managers may not be on the allow list
+            return _respond_to_probe()
         self._check_ready(visit)
         if _is_service_worker_script(request):
             raise NotFound("the dashboard has no service worker")
         if request.rel_url.raw_path.startswith(dashboard.WEBHOOK_PATH_PREFIX):
             return await self._receive_webhook(request)
         if not self._is_allowed(address):
-            raise _not_allowed_error(address)
+            raise self._not_allowed_error(address)
 
         self._open_requests[id(request)] = request
         try:
             if request.path == "/" and request.method in ("GET", "HEAD"):
-                return await unauthenticated.close_if_unauthenticated(request, _redirect_to_dashboard)
+                return _redirect_to_dashboard()
             return await self._public_endpoints(request, handler)
         finally:
             del self._open_requests[id(request)]
@@ -78,6 +82,15 @@ class DomainGate:
 
     def _is_allowed(self, address: str) -> bool:
         return not self._allowed or is_in_networks(address, self._allowed)
+
+    def _not_allowed_error(self, address: str) -> Forbidden:
+        remedy = "ask an admin to add it"
+        if is_in_networks(address, self._trusted):
+            remedy += (
+                ". If that is a load balancer that forwards TCP, it needs the PROXY protocol instead, and "
+                "`shoal web update --proxy-protocol on`"
+            )
+        return Forbidden(f"your address {address} is not on the dashboard's allow list: {remedy}")
 
     def _check_ready(self, visit: DomainVisit) -> None:
         hostname = visit.domain.hostname
@@ -109,10 +122,10 @@ def _is_service_worker_script(request: web.Request) -> bool:
     return request.headers.get("Service-Worker") == "script"
 
 
-def _not_allowed_error(address: str) -> Forbidden:
-    return Forbidden(f"your address {address} is not on the dashboard's allow list: ask an admin to add it")
+def _respond_to_probe() -> web.Response:
+    return web.Response(status=204, headers={PROBE_SCHEME_HEADER: DASHBOARD_PROBE_SCHEME})
 
 
-async def _redirect_to_dashboard(_: web.Request) -> web.Response:
+def _redirect_to_dashboard() -> web.Response:
     """The redirect is temporary, because browsers would remember a permanent one after a stack has taken over the hostname."""
     return web.Response(status=302, headers={"Location": f"{dashboard.PREFIX}/"})

@@ -26,7 +26,6 @@ from common.protocol.domain_listener import DOMAIN_LISTENER_PATH, DomainListener
 from common.protocol.users_api import USERS_SYNC_PATH
 from worker.api.domain.connections import VisitorConnections, max_visitor_connections
 from worker.api.domain.gate import DomainGate
-from worker.api.domain.read_limit import LimitedStream, ReadLimit
 from worker.api.domain.visit import DomainPeerName
 from worker.api.transport.tunnel_stream import CHUNK_SIZE, ClientTunnelStream, LocalTunnelStream, relay_streams
 from worker.membership.manager_api import LocalManagerClient
@@ -34,6 +33,7 @@ from worker.membership.membership import NodeMembership
 
 CONTACT_POLL_INTERVAL = 2.0  # seconds between checks that the manager has a quorum
 CONTACT_TIMEOUT = 6.0  # seconds; long enough for an election
+_CHANGE_RESPONSE_TIMEOUT = 2.0  # seconds for the request that ended a domain to get its response
 _RECONNECT_DELAY = 0.5  # seconds
 _ROLE_POLL_INTERVAL = 30.0  # seconds
 # Anyone can send headers here, so their limits are lower than the local API's.
@@ -65,6 +65,11 @@ class DomainListener:
     def is_serving(self) -> bool:
         return self._tls is not None and self._has_contact and self._membership.runs_manager
 
+    @property
+    def can_report_outage(self) -> bool:
+        """Whether this manager has the key but no quorum, so that it can only respond with status 503."""
+        return self._tls is not None and not self._has_contact and self._membership.runs_manager
+
     @asynccontextmanager
     async def serving(self, app: web.Application) -> AsyncIterator[None]:
         """Give the domain its own server for `app`, so that visitors do not count toward the connection limit of the local API."""
@@ -85,25 +90,24 @@ class DomainListener:
         finally:
             await self._configure(DomainListenerConfig())
 
-    async def serve(self, client: ClientTunnelStream, address: str) -> None:
+    async def serve(self, client: ClientTunnelStream, address: str, *, is_outage: bool) -> None:
         """Serve one connection of the visitor at `address`, until the server closes it. Raises ConnectionError."""
         runner = self._runner
         tls = self._tls
         domain = self._config.domain
-        if runner is None or tls is None or domain is None or not self.is_serving:
+        if runner is None or tls is None or domain is None or not (self.is_serving or is_outage):
             raise ConnectionRefusedError("this node does not serve the dashboard's domain")
 
         async with self._connections.hold(address):
-            read_limit = ReadLimit()
             relay_end, server_end = socket.socketpair()
-            visitor_socket = _VisitorSocket(server_end, DomainPeerName(address, domain, read_limit))
-            handshake = asyncio.create_task(_accept_tls(runner, visitor_socket, tls))
+            visitor_socket = _VisitorSocket(server_end, DomainPeerName(address, domain, is_outage))
+            accepting = asyncio.create_task(unauthenticated.serve_tls_connection(runner, visitor_socket, tls))
             try:
                 streams = await asyncio.open_unix_connection(sock=relay_end, limit=CHUNK_SIZE)
                 with closing(LocalTunnelStream(*streams)) as server:
-                    await relay_streams(LimitedStream(client, read_limit), server)
+                    await relay_streams(client, server)
             finally:
-                await handshake  # it has ended, or fails now that the other end is closed
+                await accepting
 
     async def _follow_config(self) -> None:
         while True:
@@ -114,11 +118,13 @@ class DomainListener:
                 continue
             with suppress(aiohttp.ClientError, OSError, ShoalError, msgspec.DecodeError):
                 async for line in self._manager.stream_lines(DOMAIN_LISTENER_PATH):
-                    await self._configure(msgspec.json.decode(line, type=DomainListenerConfig))
+                    config = msgspec.json.decode(line, type=DomainListenerConfig)
+                    await self._configure(config, close_delay=_CHANGE_RESPONSE_TIMEOUT)
             await self._configure(DomainListenerConfig())
             await asyncio.sleep(_RECONNECT_DELAY)
 
-    async def _configure(self, config: DomainListenerConfig) -> None:
+    async def _configure(self, config: DomainListenerConfig, close_delay: float = 0.0) -> None:
+        """A previous domain's connections stay open for `close_delay` seconds, but the gate refuses their new requests."""
         previous = self._config
         is_same_domain = _domain_id(config) == _domain_id(previous)
         if config.domain is None:
@@ -132,7 +138,7 @@ class DomainListener:
         self._gate.configure(config)
         if not is_same_domain:
             self._has_contact = config.domain is not None  # the manager has just read it from a current store
-            self._connections.close_all()
+            self._connections.close_all(close_delay)
 
     async def _watch_contact(self) -> None:
         while True:
@@ -164,11 +170,6 @@ class _VisitorSocket(socket.socket):
 
     def getpeername(self) -> DomainPeerName:
         return self._peer
-
-
-async def _accept_tls(runner: web.AppRunner, sock: socket.socket, tls: ssl.SSLContext) -> None:
-    with suppress(OSError):  # the visitor failed the handshake, which closes the socket
-        await unauthenticated.serve_tls_connection(runner, sock, tls)
 
 
 def _domain_id(config: DomainListenerConfig) -> str:

@@ -9,6 +9,8 @@ from contextlib import suppress
 
 from aiohttp import web
 
+from common.api import http
+from common.api.anonymous_budget import running_loop_budget, source_of_address
 from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
 from common.identity.tls import PeerIdentity
 from common.net.keepalive import enable_keepalive
@@ -18,8 +20,10 @@ from worker.api.transport.tunnel_stream import CHUNK_SIZE, WebSocketTunnelStream
 from worker.membership.manager_api import LocalManagerClient
 from worker.peers.server import PeerRoute
 
-VISITOR_TUNNEL_PATH = "/shoal/v1/domain-tunnel"  # a WebSocket for one connection; "address" is the visitor's
+# A WebSocket for one connection. "address" is the visitor's. With "outage", a manager without a quorum accepts it too.
+VISITOR_TUNNEL_PATH = "/shoal/v1/domain-tunnel"
 MAX_MESSAGE_SIZE = 2 * CHUNK_SIZE  # bytes
+TUNNEL_COST = 0.004  # seconds of the anonymous budget at each end, for the TLS handshake and the relay
 
 
 def visitor_tunnel_route(listener: DomainListener, manager: LocalManagerClient) -> PeerRoute:
@@ -27,9 +31,13 @@ def visitor_tunnel_route(listener: DomainListener, manager: LocalManagerClient) 
         address = normalize_address(request.query.get("address", ""))
         if not address:
             raise InvalidArgument("the parameter 'address' must be the visitor's IP address")
-        if not listener.is_serving:
+        await running_loop_budget().wait_for_turn(source_of_address(address), TUNNEL_COST)
+
+        is_outage = listener.can_report_outage and http.query_bool(request, "outage")
+        if listener.is_serving:
+            await _require_member(manager, peer.node_id)
+        elif not is_outage:
             raise Unavailable("this node does not serve the dashboard's domain: connect to another manager")
-        await _require_member(manager, peer.node_id)
 
         websocket = web.WebSocketResponse(compress=False, max_msg_size=MAX_MESSAGE_SIZE, timeout=1.0)
         await websocket.prepare(request)
@@ -37,7 +45,7 @@ def visitor_tunnel_route(listener: DomainListener, manager: LocalManagerClient) 
         with suppress(ConnectionError):
             async with abort_on_disconnect(connection):
                 enable_keepalive(connection)
-                await listener.serve(WebSocketTunnelStream(websocket), address)
+                await listener.serve(WebSocketTunnelStream(websocket), address, is_outage=is_outage)
                 await websocket.close()
                 return websocket
         if request.transport is not None:

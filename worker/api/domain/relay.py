@@ -8,12 +8,13 @@ from contextlib import suppress
 import aiohttp
 import structlog
 
+from common.api.anonymous_budget import running_loop_budget, source_of_address
 from common.errors import Unavailable
 from common.protocol.wire import Assignments, WebSettings
 from worker.api.domain.addresses import read_proxy_header
 from worker.api.domain.connections import VisitorConnections, max_visitor_connections
 from worker.api.domain.listener import DomainListener
-from worker.api.domain.peer_route import MAX_MESSAGE_SIZE, VISITOR_TUNNEL_PATH
+from worker.api.domain.peer_route import MAX_MESSAGE_SIZE, TUNNEL_COST, VISITOR_TUNNEL_PATH
 from worker.api.transport.tunnel_stream import (
     LocalTunnelStream,
     WebSocketTunnelStream,
@@ -24,10 +25,12 @@ from worker.peers.client import PeerClient
 
 ATTEMPT_TIMEOUT = 3.0  # seconds for one manager to accept a connection
 MANAGER_WAIT_TIMEOUT = 15.0  # seconds for any manager to accept it
+OUTAGE_REPORT_DELAY = 3.0  # seconds without a working manager, after which one without a quorum responds with 503
 _RETRY_DELAY = 0.5  # seconds after all managers have failed
 _HEADER_TIMEOUT = 5.0  # seconds
 _FLUSH_TIMEOUT = 30.0  # seconds for a visitor to receive the end of a response
 _MAX_QUEUED_CONNECTIONS = 1024
+_LOCAL_RELAY_COST = 0.001  # seconds of the anonymous budget to set up and close a relay
 
 log = structlog.get_logger()
 
@@ -73,31 +76,40 @@ class DomainRelay:
             client.close()
 
     async def _relay(self, client: _ProxyStream, address: str) -> None:
+        cost = _LOCAL_RELAY_COST if self._listener.is_serving else TUNNEL_COST
+        await running_loop_budget().wait_for_turn(source_of_address(address), cost)
+
         async with self._peers.keep_open():
             tunnel = await self._wait_for_manager(address)
             if tunnel is None:
-                await self._listener.serve(client, address)
+                await self._listener.serve(client, address, is_outage=not self._listener.is_serving)
                 return
             async with tunnel:
                 await relay_streams(client, WebSocketTunnelStream(tunnel))
 
     async def _wait_for_manager(self, address: str) -> aiohttp.ClientWebSocketResponse | None:
         """Return a tunnel to another manager, or None if this node serves the domain itself. Raises TimeoutError."""
+        loop = asyncio.get_running_loop()
+        report_outage_at = loop.time() + OUTAGE_REPORT_DELAY
+        is_outage = False
         async with asyncio.timeout(MANAGER_WAIT_TIMEOUT):
-            while not self._listener.is_serving:
+            while not (self._listener.is_serving or (is_outage and self._listener.can_report_outage)):
                 for manager in [*self._managers]:
-                    if (tunnel := await self._try_tunnel(manager, address)) is not None:
+                    if (tunnel := await self._try_tunnel(manager, address, is_outage=is_outage)) is not None:
                         return tunnel
                 await asyncio.sleep(_RETRY_DELAY)
+                is_outage = loop.time() >= report_outage_at
         return None
 
-    async def _try_tunnel(self, manager: str, address: str) -> aiohttp.ClientWebSocketResponse | None:
+    async def _try_tunnel(
+        self, manager: str, address: str, *, is_outage: bool
+    ) -> aiohttp.ClientWebSocketResponse | None:
         try:
             async with asyncio.timeout(ATTEMPT_TIMEOUT):
                 return await self._peers.connect_websocket(
                     manager,
                     VISITOR_TUNNEL_PATH,
-                    params={"address": address},
+                    params={"address": address, "outage": int(is_outage)},
                     max_msg_size=MAX_MESSAGE_SIZE,
                     timeout=aiohttp.ClientWSTimeout(ws_close=1.0),
                 )

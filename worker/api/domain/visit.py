@@ -6,9 +6,8 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from common.api.http import Handler, client_address
+from common.api.http import client_address
 from common.model.dashboard_domain import DashboardDomain
-from worker.api.domain.read_limit import ReadLimit
 
 
 class DomainVisit(NamedTuple):
@@ -19,11 +18,14 @@ class DomainVisit(NamedTuple):
 
 
 class DomainPeerName(NamedTuple):
-    """Is the peer name of each connection of the domain's listener. aiohttp takes the first item as the client's address."""
+    """Is the peer name of each connection of the domain's listener. aiohttp takes the first item as the client's address.
+
+    `is_outage` marks a connection that was accepted only to report that no manager has a quorum.
+    """
 
     address: str
     domain: DashboardDomain
-    read_limit: ReadLimit
+    is_outage: bool = False
 
 
 def find_domain_visit(request: web.BaseRequest) -> DomainVisit | None:
@@ -34,17 +36,6 @@ def find_domain_visit(request: web.BaseRequest) -> DomainVisit | None:
     return DomainVisit(peer.domain, client_address(request))
 
 
-def allow_body(request: web.BaseRequest, size: int) -> None:
-    """Exempt `size` bytes of a body from the limit for anonymous visitors."""
+def is_outage_visit(request: web.BaseRequest) -> bool:
     peer: object = request.protocol.peername
-    if isinstance(peer, DomainPeerName):
-        peer.read_limit.allow_body(size)
-
-
-@web.middleware
-async def lift_read_limit(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """End the limit for anonymous visitors on this connection. Install this after authentication."""
-    peer: object = request.protocol.peername
-    if isinstance(peer, DomainPeerName):
-        peer.read_limit.lift()
-    return await handler(request)
+    return isinstance(peer, DomainPeerName) and peer.is_outage

@@ -17,7 +17,6 @@ from common.api import http, unauthenticated
 from common.errors import InvalidArgument, TooLarge, Unauthorized, Unavailable
 from common.protocol.webhook_api import WEBHOOK_CALL_PATH, WEBHOOK_SECRET_PATH
 from common.web.dashboard import WEBHOOK_PATH_PREFIX
-from worker.api.domain.visit import allow_body
 from worker.api.http import SKIP_AUDIT_KEY
 from worker.membership.manager_api import LocalManagerClient
 
@@ -31,10 +30,7 @@ class WebhookReceiver:
         self._manager = manager
 
     async def receive(self, request: web.Request) -> web.StreamResponse:
-        """Handle POST /hooks/STACK, and close the connection after any response, including an error."""
-        return await unauthenticated.close_if_unauthenticated(request, self._check_and_record)
-
-    async def _check_and_record(self, request: web.Request) -> web.Response:
+        """Handle POST /hooks/STACK."""
         if request.method != "POST":
             raise web.HTTPMethodNotAllowed(request.method, ["POST"])
         stack = request.path.removeprefix(WEBHOOK_PATH_PREFIX)[:MAX_NAME_LENGTH]
@@ -66,13 +62,11 @@ async def _sign_body(request: web.Request, secret: bytes) -> str:
     signature = hmac.new(secret, digestmod="sha256")
     size = 0
     try:
-        async with asyncio.timeout(unauthenticated.UNAUTHENTICATED_TIMEOUT):
+        async with asyncio.timeout(unauthenticated.BODY_TIMEOUT):
             async for chunk in request.content.iter_chunked(_CHUNK_SIZE):
                 size += len(chunk)
                 _check_body_size(size)
                 signature.update(chunk)
-                if request.content_length is None:
-                    allow_body(request, len(chunk))
     except TimeoutError:
         raise InvalidArgument("timed out reading the body of the webhook's call") from None
     return signature.hexdigest()

@@ -72,8 +72,9 @@ class CommitDeploy:
                 self._repository.rename(kept)
 
     async def _check_out(self) -> Checkout:
+        requested = self.request.rebuild.commit if self.request.rebuild else ""
         async with self.builder.guard_resources():
-            checkout = await check_out_repository(self.request.repository, self._repository)
+            checkout = await check_out_repository(self.request.repository, self._repository, requested)
         commit = format_commit(checkout.source.commit, checkout.source.subject)
         await self._send(BuildEvent(source=checkout.source, author=checkout.author))
         await self._send(BuildEvent(log=f"Checked out {commit} on {host.hostname()}\n"))
@@ -114,6 +115,8 @@ class CommitDeploy:
             finds_variables=self.request.finds_variables,
             compose_files=self.request.compose_files,
             confirmed_commit=self.request.confirmed_commit,
+            verifies_builds=self.request.verifies_builds,
+            rebuild=msgspec.to_builtins(self.request.rebuild),
             attempt=self.request.attempt,
             source=msgspec.to_builtins(checkout.source),
             credentials=parse_base64_json_header(self.request.credentials, dict[str, dict[str, str]]),

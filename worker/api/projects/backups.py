@@ -18,17 +18,19 @@ from common.masking import mask_credentials
 from common.model import Deployment
 from common.notation.backups import format_backup_label
 from common.specs.volume_names import matches_mount_source
-from worker.api.backups.backups import BackupExecutor, ListBackupSnapshotsRequest
+from worker.api.backups.backups import ListBackupSnapshotsRequest, SnapshotListing
+from worker.api.tunnel.remote_backups import BackupRouter
 from worker.membership.manager_api import LocalManagerClient
-from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot
+from worker.storage.backups.snapshots import EMPTY_TAG
 from worker.storage.backups.targets import BackupTargetStore
 
 LISTING_TIMEOUT = 20.0  # seconds for which an unreachable target can delay a request
+NODE_TIMEOUT = 15.0  # seconds; it is shorter, so that a node that hangs does not hide the backups of the others
 
 
 class BackupLookup:
-    def __init__(self, executor: BackupExecutor, targets: BackupTargetStore, manager: LocalManagerClient) -> None:
-        self._executor = executor
+    def __init__(self, router: BackupRouter, targets: BackupTargetStore, manager: LocalManagerClient) -> None:
+        self._router = router
         self._targets = targets
         self._manager = manager
 
@@ -45,16 +47,20 @@ class BackupLookup:
         new = await self._select_new(schedules.keys() - {*deployment.volumes})
         # Only stored targets are searched, so that a compose file cannot make the daemon open an address.
         targets = sorted({schedules[name] for name in new if schedules[name] in local or _is_name(schedules[name])})
-        listings = await asyncio.gather(*map(self._list_volumes, targets))
+        listings = await asyncio.gather(*map(self._list_snapshots, targets))
 
         backed_up: list[str] = []
         notes = [*deployment.notes]
         for target, listing in zip(targets, listings, strict=True):
-            if isinstance(listing, set):
-                sources = [source for source in new if schedules[source] == target]
-                backed_up += (name for source in sources for name in _match(source, listing))
-            else:
+            if isinstance(listing, Exception):
                 notes.append(_describe_failure(target, listing))
+                continue
+
+            volumes = {snapshot.volume for snapshot in listing.snapshots if EMPTY_TAG not in snapshot.tags}
+            sources = [source for source in new if schedules[source] == target]
+            backed_up += (name for source in sources for name in _match(source, volumes))
+            if nodes := ", ".join(failure["Node"] for failure in listing.unreachable):
+                notes.append(f"failed to check backup target {mask_credentials(target)} for earlier backups on {nodes}")
         return replace(deployment, backed_up_volumes=backed_up, notes=notes)
 
     async def _select_new(self, names: Collection[str]) -> list[str]:
@@ -63,21 +69,19 @@ class BackupLookup:
         existing = {volume["Name"] for volume in volumes if volume["Nodes"]}
         return sorted(name for name in names if not _match(name, existing))
 
-    async def _list_volumes(self, target: str) -> set[str] | Exception:
-        """Return the volumes of which the target has a backup with files. Run it in a task of its own.
+    async def _list_snapshots(self, target: str) -> SnapshotListing | Exception:
+        """Return the target's backups, or why it cannot be read. Run it in a task of its own.
 
         It acts as the daemon, because deploy users cannot list backups. The manager reports only volumes that they are allowed to mount.
         """
         caller.set_caller(caller.DAEMON)
         try:
             async with asyncio.timeout(LISTING_TIMEOUT):
-                request = ListBackupSnapshotsRequest(target=target)
-                snapshots: list[BackupSnapshot] = await self._executor.list_snapshots(request)
+                return await self._router.list_snapshots(ListBackupSnapshotsRequest(target=target), NODE_TIMEOUT)
         except NotFound:
-            return set()
+            return SnapshotListing(snapshots=[])
         except (ShoalError, OSError) as error:  # includes TimeoutError
             return error
-        return {snapshot.volume for snapshot in snapshots if EMPTY_TAG not in snapshot.tags}
 
 
 def _list_scheduled_volumes(stack: str, deployment: Deployment) -> Iterator[tuple[str, str]]:

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from common.api.parse import convert_json_object
+from common.auth.caller import current_caller
 from common.compose.extensions import PULL_POLICY_BY_NAME
 from common.compose.images import (
     LOCAL_PULL_POLICIES,
@@ -27,8 +28,9 @@ from common.compose.images import (
 from common.compose.names import is_compose_mode
 from common.compose.service_names import cluster_service_name
 from common.compose.volume_options import requests_replicas
-from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable
+from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
 from common.model import Deployment, PinnedImage
+from common.net.registry_address import LOOPBACK_REGISTRY
 from common.text.image_reference import ImageReference, parse_reference
 from worker.api.projects.cluster_images import ClusterImageLookup, DeployedImage
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL, Container
@@ -202,6 +204,8 @@ class _ImageResolver:
 
     async def resolve(self, request: _ServiceRequest, lookup: ClusterImageLookup | None) -> PinnedImage | None:
         """Return the service's pin, or None if it has none."""
+        if forbidden := await self._explain_if_forbidden(request.image):
+            return forbidden
         if lookup is None or not is_compose_mode(request.service):
             return await self._resolve_like_swarm(request)
 
@@ -260,6 +264,22 @@ class _ImageResolver:
                 return None
             return _describe_missing_image(image, error)
 
+    async def _explain_if_forbidden(self, image: _Image) -> PinnedImage | None:
+        """Refuse a confined commit whose registry needs the admin role, even if the nodes have the image: they could not update it."""
+        domain = image.reference.domain
+        if not current_caller().is_repository or not LOOPBACK_REGISTRY.match(domain):
+            return None
+        if self._distribution.is_cluster_registry(domain):
+            return None
+        try:
+            await self._query(self._resolve_deployed_tag, image)
+        except ShoalError as error:
+            if isinstance(error, Forbidden):
+                return PinnedImage(
+                    error=f"is not allowed to use image {image.name}: {error.message}", is_forbidden=True
+                )
+        return None
+
     async def _refresh_pin(
         self, request: _ServiceRequest, deployed: DeployedImage, lookup: ClusterImageLookup
     ) -> PinnedImage | None:
@@ -297,8 +317,7 @@ class _ImageResolver:
             old = await self._query(describe, image.at_digest(deployed.reference.digest))
         except NotFound:
             return False  # the registry has deleted it, so other nodes could not pull it
-        platforms = await lookup.find_task_platforms(deployed.service_id)
-        return bool(platforms) and all(old.manifest_digest_for(p) == new.manifest_digest_for(p) for p in platforms)
+        return new.has_same_images(old, await lookup.find_task_platforms(deployed.service_id))
 
     async def _add_platforms(self, image: _Image, pin: PinnedImage, lookup: ClusterImageLookup) -> PinnedImage:
         """Complete the pin of a built image, so that its tasks are placed only on nodes that can run it."""

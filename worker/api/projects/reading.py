@@ -9,6 +9,7 @@ An error also has `problems`, a list of FileProblem.
 from __future__ import annotations
 
 import codecs
+import difflib  # noqa: F401  # for suggestions, which cannot import it after the chroot
 import json
 import os
 import resource

@@ -44,10 +44,11 @@ async def poll_repository(request: PollRepositoryRequest, directory: Path) -> Po
     return PollRepositoryResponse(commit=commit, known_hosts=hosts.read_text())
 
 
-async def check_out_repository(request: PollRepositoryRequest, directory: Path) -> Checkout:
-    """Check out the latest commit in `directory`, which is empty or holds the result of an earlier call."""
+async def check_out_repository(request: PollRepositoryRequest, directory: Path, commit: str = "") -> Checkout:
+    """Check out `commit`, by default the latest one, in `directory`, which is empty or holds the result of an earlier call."""
     checkout = directory / "checkout"
     source = _branch_source(request.follow)
+    source = source._replace(reference=commit or source.reference)
     request = await _without_unneeded_login(request, directory)
     with (
         _explaining_denied_access(request),

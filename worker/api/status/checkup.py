@@ -1,21 +1,21 @@
-"""Serves `POST /shoal/v1/checkup`, which diagnoses the cluster and all its nodes from any node."""
+"""Serves `POST /shoal/v1/checkup` and `POST /shoal/v1/repair`, which diagnose and repair the cluster and all its nodes from any node."""
 
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 
 import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.errors import Forbidden, NotFound, ShoalError, Unavailable
+from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
 from common.identity.client import RequestTimeout
 from common.protocol.checkup import (
     CHECKUP_PATH,
     CLUSTER_CHECKUP_PATH,
     ERROR,
+    REPAIR_PATH,
     UNKNOWN,
     CheckupRequest,
     ClusterCheckup,
@@ -35,13 +35,23 @@ CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after
 
 
 def routes(networks: LocalNetworkManager, manager: LocalManagerClient, checker: NodeDoctor) -> list[web.RouteDef]:
-    return [web.post(CHECKUP_PATH, partial(_run_checkup, networks, manager, checker))]
+    async def check(request: web.Request) -> web.Response:
+        body = await http.read_json(request, CheckupRequest)
+        if body.repair:
+            raise InvalidArgument(
+                f"a checkup no longer repairs: upgrade the client and run `shoal doctor --repair`, or call POST {REPAIR_PATH}"
+            )
+        return await _run_checkup(networks, manager, checker, body)
+
+    async def repair(_: web.Request) -> web.Response:
+        return await _run_checkup(networks, manager, checker, CheckupRequest(repair=True))
+
+    return [web.post(CHECKUP_PATH, check), web.post(REPAIR_PATH, repair)]
 
 
 async def _run_checkup(
-    networks: LocalNetworkManager, manager: LocalManagerClient, checker: NodeDoctor, request: web.Request
+    networks: LocalNetworkManager, manager: LocalManagerClient, checker: NodeDoctor, body: CheckupRequest
 ) -> web.Response:
-    body = await http.read_json(request, CheckupRequest)
     try:
         if checker.membership.is_refused and manager.has_local_manager:  # the local manager's state is stale
             raise Forbidden("its manager is not a member of the cluster")

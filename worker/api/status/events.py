@@ -16,16 +16,12 @@ from common.api import http
 from common.api.filters import QueryFilters
 from common.api.timestamps import parse_timestamp_ns
 from common.auth import caller
-from common.auth.command_redaction import CommandRedactor, mask_exec_action, may_show_command
-from common.auth.redaction import redact_labels
-from common.compose.names import STACK_LABEL
+from common.auth.value_redaction import mask_exec_action
 from common.errors import NotFound
-from worker.api.access.private_values import VALUE_READER
 from worker.api.versions.negotiation import api_version_of_request
 from worker.api.versions.serving import adapt_response_to_api_version
-from worker.engine.container.container import TASK_LABEL
 from worker.engine.containers import ContainerManager
-from worker.host.events import EngineEvent, EventBus
+from worker.host.events import EngineEvent, EventBus, split_into_batches
 from worker.membership.manager_api import LocalManagerClient
 
 _RECONNECT_DELAY = 0.05  # seconds before reconnecting to the manager
@@ -33,6 +29,8 @@ _MANAGER_POLL_INTERVAL = 1.0  # seconds between checks on a node without a manag
 _JSON_LINES_TYPES, _JSON_SEQ_TYPE = ("application/jsonl", "application/x-ndjson"), "application/json-seq"
 _OBJECT_TYPES = ("config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume")
 _FILTERS = (*_OBJECT_TYPES, "event", "image", "label", "scope", "type")
+
+_Batches = AsyncGenerator[list[EngineEvent], None]
 
 
 class EventEndpoints:
@@ -52,26 +50,40 @@ class EventEndpoints:
             parse_timestamp_ns(text) if (text := request.query.get(name)) else None for name in ("since", "until")
         )
         past = until is not None and until <= time.time_ns()
-        lines = self._past_events(filters, since or 0, until or 0) if past else self._live_events(filters, since, until)
-        if caller.current_caller().role == caller.VIEW:
-            lines = self._mask_removed_containers(lines)
+        batches = self._past_events(since or 0, until or 0) if past else self._live_events(since, until)
         self.listeners += 1
         try:
             kind = _content_type(request)
-            return await http.stream_response(request, _encode_events(request, lines, kind), kind)
+            lines = self._encode_events(request, batches, filters, kind)
+            return await http.stream_response(request, lines, kind, splits_lines=True)
         finally:
             self.listeners -= 1
 
-    async def _mask_removed_containers(
-        self, events: AsyncGenerator[EngineEvent, None]
-    ) -> AsyncGenerator[EngineEvent, None]:
-        """Mask their commands as a whole, because the values to search for may have been deleted with them."""
-        async with aclosing(events):
-            async for event in events:
-                if event.type == "container" and not self._has_container(event.actor.id):
-                    yield msgspec.structs.replace(event, action=mask_exec_action(event.action))
-                else:
-                    yield event
+    async def _encode_events(
+        self, request: web.Request, batches: _Batches, filters: QueryFilters, kind: str
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the lines of a batch together, so that they are masked with one read of the private values."""
+        prefix = b"\x1e" if kind == _JSON_SEQ_TYPE else b""
+        is_viewer = caller.current_caller().role == caller.VIEW
+        async with aclosing(batches):
+            async for events in batches:
+                if filters:
+                    events = [event for event in events if event_matches(event, filters)]
+                if api_version_of_request(request) < (1, 46):
+                    events = [event for event in events if (event.type, event.action) != ("image", "create")]
+                if is_viewer:
+                    events = [*map(self._mask_removed_container, events)]
+
+                documents = adapt_response_to_api_version("GET /events", request, [*map(_with_legacy_fields, events)])
+                if documents:
+                    yield b"".join(prefix + msgspec.json.encode(document) + b"\n" for document in documents)
+                await asyncio.sleep(0)
+
+    def _mask_removed_container(self, event: EngineEvent) -> EngineEvent:
+        """Mask its command as a whole, because the values to search for may have been deleted with it."""
+        if event.type == "container" and not self._has_container(event.actor.id):
+            return msgspec.structs.replace(event, action=mask_exec_action(event.action))
+        return event
 
     def _has_container(self, id: str) -> bool:
         try:
@@ -80,49 +92,28 @@ class EventEndpoints:
             return False
         return True
 
-    async def _past_events(self, filters: QueryFilters, since: int, until: int) -> AsyncGenerator[EngineEvent, None]:
-        for event in self._bus.recent():
-            if since <= event.time_nano <= until and event_matches(event, filters):
-                yield event
+    async def _past_events(self, since: int, until: int) -> _Batches:
+        for batch in split_into_batches([event for event in self._bus.recent() if since <= event.time_nano <= until]):
+            yield batch
 
-    async def _live_events(
-        self, filters: QueryFilters, since: int | None, until: int | None
-    ) -> AsyncGenerator[EngineEvent, None]:
-        timeout = None if until is None else (until - time.time_ns()) / 1e9
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout), aclosing(self._bus.subscribe(since_nano=since)) as events:
-                async for event in events:
-                    if event_matches(event, filters):
-                        yield event
+    async def _live_events(self, since: int | None, until: int | None) -> _Batches:
+        async with aclosing(self._bus.subscribe_batches(since_nano=since)) as batches:
+            while events := await _wait_for_events(batches, until):
+                yield events
+
+
+async def _wait_for_events(batches: _Batches, until: int | None) -> list[EngineEvent]:
+    """Return the next events up to `until`. Only the wait is timed, so a slow reader still gets all earlier events."""
+    events: list[EngineEvent] = []
+    with suppress(TimeoutError, StopAsyncIteration):
+        async with asyncio.timeout(None if until is None else (until - time.time_ns()) / 1e9):
+            events = await anext(batches)
+    return [event for event in events if until is None or event.time_nano <= until]
 
 
 def _content_type(request: web.Request) -> str:
     accepted = [part.partition(";")[0].strip().lower() for part in request.headers.get("Accept", "").split(",")]
     return next((kind for kind in accepted if kind in (*_JSON_LINES_TYPES, _JSON_SEQ_TYPE)), "application/json")
-
-
-async def _encode_events(
-    request: web.Request, events: AsyncGenerator[EngineEvent, None], kind: str
-) -> AsyncGenerator[bytes, None]:
-    prefix = b"\x1e" if kind == _JSON_SEQ_TYPE else b""
-    async with aclosing(events):
-        async for event in events:
-            if api_version_of_request(request) < (1, 46) and (event.type, event.action) == ("image", "create"):
-                continue
-            fields = _with_legacy_fields(event)
-            if caller.current_caller().role == caller.VIEW:  # the attributes include the object's labels
-                fields["Actor"]["Attributes"] = redact_labels(event.actor.attributes)
-                if may_show_command(msgspec.json.encode(fields)):
-                    fields = await _redact_commands(request, event, fields)
-            yield prefix + msgspec.json.encode(adapt_response_to_api_version("GET /events", request, fields)) + b"\n"
-
-
-async def _redact_commands(request: web.Request, event: EngineEvent, fields: dict[str, Any]) -> Any:
-    """Each health check causes events, so read only the values of a task's own stack."""
-    attributes = event.actor.attributes
-    stack = attributes.get(STACK_LABEL, "") if TASK_LABEL in attributes else ""
-    values = await request[VALUE_READER](stack)
-    return await asyncio.to_thread(lambda: CommandRedactor(values).redact(fields))
 
 
 def _with_legacy_fields(event: EngineEvent) -> dict[str, Any]:

@@ -1,7 +1,8 @@
 """Relays bytes between one client and one process until either closes or the client types the detach keys.
 
-Used for attach and exec, over hijacked connections and WebSockets. Output for a slow client is spooled to disk, and the client is
-disconnected if the spool overflows, so the process never blocks.
+Used for attach and exec, over hijacked connections and WebSockets. Output that passes through conmon is spooled to disk for a
+slow client, which gets an error if the spool overflows, because a blocked conmon would keep its container from stopping. Pipes that
+bypass conmon are spliced, and there a slow client blocks only its own process.
 """
 
 from __future__ import annotations
@@ -17,10 +18,14 @@ from pathlib import Path
 from typing import Protocol
 
 from common.errors import InvalidArgument
+from worker.api.http import HijackedConnection
+from worker.api.transport.splice import splice_input, splice_output
 from worker.runtime.base import StdioStreams
+from worker.runtime.pipes import OutputPipes
 from worker.runtime.spool import OutputSpool, OutputSpoolOverflow
 
 DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"  # detaches and leaves the process running
+_ERROR_STREAM = 3  # clients print such a frame and fail
 _CONTROL_CODES = {chr(code + 96): code for code in range(1, 27)} | {
     "@": 0,
     "[": 27,
@@ -48,7 +53,7 @@ class AttachOutcome(Enum):
     ENDED = auto()  # the process closed its output and all of it was sent
     DETACHED = auto()  # the client typed the detach keys
     GONE = auto()  # the client disconnected
-    SLOW = auto()  # the client fell too far behind
+    FAILED = auto()  # output was lost, for example because the client fell too far behind
 
 
 @dataclass(frozen=True)
@@ -63,14 +68,21 @@ class AttachOptions:
 
 
 class StdioAttachment:
-    """Runs one attachment. Call `run()` once; it closes the streams. `spool_dir` holds a slow client's backlog."""
+    """Runs one attachment. Call `run()` once; it closes the streams and pipes. `spool_dir` holds a slow client's backlog."""
 
     def __init__(
-        self, client: AttachClientConnection, streams: StdioStreams, options: AttachOptions, spool_dir: Path
+        self,
+        client: AttachClientConnection,
+        streams: StdioStreams,
+        options: AttachOptions,
+        spool_dir: Path,
+        output_pipes: OutputPipes | None = None,
     ) -> None:
         self._client = client
         self._streams = streams
         self._options = options
+        self._output_pipes = output_pipes  # None once a thread owns them
+        self._error = ""
         self._spool = OutputSpool(spool_dir)
         self._outcome: asyncio.Future[AttachOutcome] = asyncio.get_running_loop().create_future()
 
@@ -79,7 +91,8 @@ class StdioAttachment:
         try:
             with watch_socket_hangup(connection, lambda: self._finish(AttachOutcome.GONE)):
                 async with asyncio.TaskGroup() as group:
-                    tasks = [group.create_task(self._spool_output()), group.create_task(self._send_output())]
+                    reading = group.create_task(self._spool_output())
+                    tasks = [reading, group.create_task(self._send_output(reading))]
                     if self._options.stdin:
                         tasks.append(group.create_task(self._copy_input()))
                     outcome = await self._outcome
@@ -87,6 +100,8 @@ class StdioAttachment:
                         task.cancel()
             return outcome
         finally:
+            if self._output_pipes is not None:
+                self._output_pipes.close()
             self._spool.close()
             self._streams.close()
 
@@ -95,26 +110,55 @@ class StdioAttachment:
             self._outcome.set_result(outcome)
 
     async def _spool_output(self) -> None:
-        try:
-            while (chunk := await self._streams.read()) is not None:
-                if chunk[0] in self._options.outputs:
-                    self._spool.put(*chunk)
-            self._spool.write_eof()
-        except OutputSpoolOverflow:
-            self._finish(AttachOutcome.SLOW)
+        while (chunk := await self._streams.read()) is not None:
+            if chunk[0] in self._options.outputs and not self._error:
+                self._spool_chunk(*chunk)
+        self._spool.write_eof()
 
-    async def _send_output(self) -> None:
+    def _spool_chunk(self, stream: int, data: bytes) -> None:
         try:
+            self._spool.put(stream, data)
+        except OutputSpoolOverflow:
+            self._abandon_output("the client fell too far behind: read it faster, or write it to a file first")
+        except OSError as error:
+            self._abandon_output(f"it could not be buffered for a slow client ({error.strerror or error})")
+
+    def _abandon_output(self, reason: str) -> None:
+        """Discard the backlog and all later output, and have `_send_output` report the loss."""
+        self._error = f"the output is incomplete, because {reason}"
+        self._spool.close()
+        self._spool.write_eof()
+
+    async def _send_output(self, reading: asyncio.Task[None]) -> None:
+        try:
+            await self._splice_output(reading)
             while (chunk := await self._spool.get()) is not None:
-                await (self._client.send_frame(*chunk) if self._options.multiplexed else self._client.send(chunk[1]))
-            self._finish(AttachOutcome.ENDED)
+                await self._send(*chunk)
+            if self._error:
+                await self._send(_ERROR_STREAM, f"{self._error}\r\n".encode())
+            self._finish(AttachOutcome.FAILED if self._error else AttachOutcome.ENDED)
         except ConnectionError:
             self._finish(AttachOutcome.GONE)
+
+    async def _send(self, stream: int, data: bytes) -> None:
+        await (self._client.send_frame(stream, data) if self._options.multiplexed else self._client.send(data))
+
+    async def _splice_output(self, reading: asyncio.Task[None]) -> None:
+        """Send the content of the output pipes, if there are any. `reading` ends when the monitor exits."""
+        pipes = self._output_pipes
+        if pipes is None:
+            return
+        assert isinstance(self._client, HijackedConnection)
+        self._output_pipes = None
+        options = self._options
+        await splice_output(self._client, pipes, reading, outputs=options.outputs, multiplexed=options.multiplexed)
 
     async def _copy_input(self) -> None:
         """Copy the client's input to the process. Output continues after EOF."""
         keys = DetachKeyFilter(self._options.detach_keys) if self._options.detach_keys else None
         try:
+            if isinstance(self._client, HijackedConnection) and (pipe := self._streams.find_stdin_pipe()) is not None:
+                await splice_input(self._client, pipe)  # the loop below gets the rest if the process stops reading
             while data := await self._client.read():
                 forwarded, detached = keys.feed(data) if keys else (data, False)
                 await self._write_stdin(forwarded)

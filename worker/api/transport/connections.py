@@ -11,14 +11,15 @@ from aiohttp import web
 
 from common import limits
 from common.api.http import ERROR_COUNTS
+from common.api.http_connection import HttpConnection, HttpRunner
 from worker.api.transport.protocol_sniffer import ProtocolSniffer
 
 CLOSE_DELAY = 1.0  # seconds
 OVERLOADED_STATUS = 503
 
 
-class ConnectionLimitRunner(web.AppRunner):
-    """Rejects connections over the limit with a 503 response, without reading the request."""
+class ConnectionLimitRunner(HttpRunner):
+    """Rejects connections over the limit with a 503 response, without reading the request. Anonymous ones do not count."""
 
     @property
     def server(self) -> Any:
@@ -26,11 +27,19 @@ class ConnectionLimitRunner(web.AppRunner):
         server = super().server
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         limit = min(limits.current_limits().connections, files // 2)
-        return lambda: ProtocolSniffer(server()) if server and len(server.connections) < limit else self._reject(limit)
+        return lambda: ProtocolSniffer(server()) if server and not _is_full(server, limit) else self._reject(limit)
 
     def _reject(self, limit: int) -> _RejectionProtocol:
         self.app[ERROR_COUNTS][OVERLOADED_STATUS] += 1
         return _RejectionProtocol(limit)
+
+
+def _is_full(server: web.Server, limit: int) -> bool:
+    connections = server.connections
+    if len(connections) < limit:
+        return False
+    anonymous = sum(isinstance(connection, HttpConnection) and connection.is_anonymous for connection in connections)
+    return len(connections) - anonymous >= limit
 
 
 class _RejectionProtocol(asyncio.Protocol):

@@ -15,9 +15,11 @@ from typing import Protocol
 from aiohttp import ClientWebSocketResponse, WSMsgType, web
 
 from common.net.keepalive import is_peer_unresponsive
+from worker.api.http import STREAM_READ_SIZE
 from worker.api.transport.attachment import watch_socket_hangup
 
 CHUNK_SIZE = 64 << 10  # bytes
+_MAX_MESSAGE_SIZE = 120 << 10  # nodes reject messages of 2 * CHUNK_SIZE
 LIVENESS_POLL_INTERVAL = 2.0  # seconds between checks that the other host still responds
 
 
@@ -44,7 +46,7 @@ class LocalTunnelStream:
         self._writer = writer
 
     async def read(self) -> bytes:
-        return await self._reader.read(CHUNK_SIZE)
+        return await self._reader.read(STREAM_READ_SIZE)
 
     async def send(self, data: bytes) -> None:
         self._writer.write(data)
@@ -77,7 +79,8 @@ class WebSocketTunnelStream:
         return bytes(message.data)
 
     async def send(self, data: bytes) -> None:
-        await self._websocket.send_bytes(data)
+        for start in range(0, len(data), _MAX_MESSAGE_SIZE):
+            await self._websocket.send_bytes(data[start : start + _MAX_MESSAGE_SIZE])
 
     async def write_eof(self) -> None:
         self._eof_sent = True

@@ -16,8 +16,8 @@
 4. A stream (worker/api/transport/tunnel_stream.py) carries the client's HTTP connection byte for byte, and supports half-close.
 5. The server (worker/api/tunnel/server.py) passes it to an Engine API that has only the endpoints open to other nodes.
 
-Cluster-wide queries use the same path and go concurrently to all nodes, including this one: the container list
-(worker/api/tunnel/listing.py) and resource usage (worker/api/tunnel/usage.py).
+Cluster-wide queries use the same path and go concurrently to all nodes, including this one (worker/api/tunnel/fan_out.py): the
+container list, resource usage, volumes, and the backups in each node's directory.
 
 **Authorization.** The receiving node first enforces the user's role, as for any request. The target node requires a grant, which
 is valid for a few minutes and for that target only, and which names the presenting node, authenticated by its certificate

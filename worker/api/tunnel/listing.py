@@ -16,6 +16,7 @@ from common.api.http import interrupt_on_disconnect, json_response, query_int
 from common.errors import InvalidArgument, ShoalError
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
 from common.responses.nodes import ClusterContainersJson
+from worker.api.tunnel.fan_out import list_nodes
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.membership.manager_api import LocalManagerClient
 
@@ -33,8 +34,7 @@ def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteD
         """List containers, with the same query parameters as GET /containers/json. Nodes that fail are listed in `Warnings`."""
         limit = query_int(request, "limit", 0) or 0
         query = request.rel_url.without_query_params("limit").raw_query_string
-        manager.require_local_manager()
-        nodes = msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
+        nodes = await list_nodes(manager)
         containers: list[dict[str, Any]] = []
         warnings = []
         async with interrupt_on_disconnect(request):

@@ -10,18 +10,18 @@ from typing import Any, NamedTuple
 import aiohttp
 import msgspec
 
-from common.errors import NotFound, ShoalError, Unavailable, error_from_status
+from common.errors import NotFound, Unavailable, error_from_status
 from common.net.error_messages import describe_request_error
 from common.net.internal_http import create_internal_session
 from common.net.keepalive import keepalive_socket, reset_on_close
 from common.net.tunnel_api import TUNNEL_PATH, NodeLocation
 from worker.api.transport.tunnel_stream import CHUNK_SIZE, TunnelStream, WebSocketTunnelStream, abort_on_disconnect
+from worker.api.tunnel.fan_out import query_nodes
 from worker.membership.membership import NodeMembership
 from worker.peers.client import CONNECT_TIMEOUT, GRANT_HEADER
 
 DRAIN_TIMEOUT = 0.2  # seconds to wait for a response to end; clients disconnect as soon as they have read the body
 IDLE_TIMEOUT = 15.0  # seconds; opening a connection takes longer than most requests
-MAX_CONCURRENT_NODES = 32  # per cluster-wide query
 LocalConnector = Callable[[], AbstractAsyncContextManager[TunnelStream]]
 
 
@@ -74,11 +74,12 @@ class NodeTunnelPool:
             raise
         self._return_to_pool(connection)
 
-    async def get(self, place: NodeLocation, target: str) -> Any:
-        """GET `target` from a node and decode the JSON. Raises the node's error, TunnelNotServed or Unavailable."""
+    async def get(self, place: NodeLocation, target: str, *, method: str = "GET") -> Any:
+        """Request `target` from a node and decode the JSON. Raises the node's error, TunnelNotServed or Unavailable."""
         data = bytearray()
         async with self.connect(place) as stream:
-            await stream.send(f"GET {target} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n".encode())
+            # In HTTP/1.0, not even a streamed response is chunked.
+            await stream.send(f"{method} {target} HTTP/1.0\r\nHost: node\r\nConnection: close\r\n\r\n".encode())
             while chunk := await stream.read():
                 data += chunk
         head, _, body = bytes(data).partition(b"\r\n\r\n")
@@ -94,18 +95,7 @@ class NodeTunnelPool:
         self, nodes: Sequence[NodeLocation], target: str, timeout: float
     ) -> list[tuple[NodeLocation, Any]]:
         """GET `target` from all nodes concurrently, with `timeout` seconds for each. Return each node's JSON or ShoalError."""
-        semaphore = asyncio.Semaphore(MAX_CONCURRENT_NODES)
-
-        async def query_node(node: NodeLocation) -> tuple[NodeLocation, Any]:
-            try:
-                async with semaphore, asyncio.timeout(timeout):
-                    return node, await self.get(node, target)
-            except ShoalError as error:
-                return node, error
-            except OSError as error:
-                return node, Unavailable(describe_request_error(error))
-
-        return await asyncio.gather(*map(query_node, nodes))
+        return await query_nodes(nodes, lambda node: self.get(node, target), timeout)
 
     def _return_to_pool(self, connection: _Connection) -> None:
         self._idle[connection] = asyncio.get_running_loop().call_later(IDLE_TIMEOUT, self._expire, connection)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -17,7 +17,7 @@ from urllib.parse import quote
 import msgspec
 from aiohttp import web
 
-from common.api.http import Handler, has_response_started, json_response
+from common.api.http import Handler, has_response_started, interrupt_on_disconnect, json_response
 from common.auth import caller
 from common.auth.caller import VIEW
 from common.auth.route_policy import DUPLEX, TUNNEL, has_route_flag
@@ -33,7 +33,10 @@ from worker.membership.membership import NodeMembership
 
 # returns the manager's JSON for a path, or a default if this node has no manager
 ManagerQuery = Callable[..., Awaitable[Any]]
+# receives each request before it is forwarded, with the container's ID and name
+ForwardObserver = Callable[[web.Request, str, str], Awaitable[None]]
 MAX_CACHED_EXECS = 10_000  # the oldest are evicted
+MAX_CUT_EXECS = 1000
 EXEC_CACHE_TTL, CONTAINER_CACHE_TTL = 60.0, 1.0  # seconds
 _EXEC_ID_PATTERN = re.compile(rb'"Id":\s*"([0-9a-f]+)"')
 # hop-by-hop headers, and credentials meant for this node only
@@ -48,7 +51,9 @@ _STRIPPED_HEADERS = {
     caller.CALLER_HEADER.lower(),
 }
 _INSPECT_ENDPOINT, _EXEC_ENDPOINT = "GET /containers/{id}/json", "POST /containers/{id}/exec"
-_REDACTED_ENDPOINTS = (_INSPECT_ENDPOINT, "GET /containers/{id}/top")
+_EXEC_START_ENDPOINT = "POST /exec/{id}/start"
+_EXEC_INSPECT_ENDPOINT = "GET /exec/{id}/json"
+_REDACTED_ENDPOINTS = (_INSPECT_ENDPOINT, "GET /containers/{id}/top", "POST /containers/{id}/wait")
 
 
 class _CachedLocation(NamedTuple):
@@ -79,12 +84,15 @@ class RemoteContainerProxy:
         membership: NodeMembership,
         pool: NodeTunnelPool,
         find_stopped_name_holder: Callable[[str], str] = lambda name: "",
+        on_forward: ForwardObserver | None = None,
     ) -> None:
+        self._on_forward = on_forward
         self._find_stopped_name_holder = find_stopped_name_holder
         self._query_manager = query_manager
         self._membership = membership
         self._pool = pool
         self._exec_locations: OrderedDict[str, _CachedLocation] = OrderedDict()  # by exec ID
+        self._cut_execs: deque[str] = deque(maxlen=MAX_CUT_EXECS)  # IDs of those whose streams were lost with a tunnel
         # Holds only the last inspected container, because clients inspect a container just before using it.
         self._last_inspected: dict[str, _CachedLocation] = {}
 
@@ -119,6 +127,8 @@ class RemoteContainerProxy:
                 self._last_inspected = {name: _cache_entry(location, CONTAINER_CACHE_TTL)}
             if endpoint in _REDACTED_ENDPOINTS and caller.current_caller().role == VIEW:
                 return await self._fetch_for_redaction(request, endpoint, location)
+            if self._on_forward:
+                await self._on_forward(request, location.container_id, location.task_name)
             return await self._forward(request, endpoint, location, f"{error.message}: {detail}")
 
     async def _skip_replaced_container(self, request: web.Request) -> None:
@@ -154,13 +164,22 @@ class RemoteContainerProxy:
         self, request: web.Request, endpoint: str, location: ContainerLocation
     ) -> web.Response:
         """Return the document as a local response, so that it is redacted for the view role."""
-        return json_response(await self._pool.get(location, _rewrite_target(request, endpoint, location)))
+        target = _rewrite_target(request, endpoint, location)
+        async with interrupt_on_disconnect(request):
+            return json_response(await self._pool.get(location, target, method=endpoint.split()[0]))
 
     async def _forward(
         self, request: web.Request, endpoint: str, location: ContainerLocation, prefix: str
     ) -> web.StreamResponse:
         """Relay the request and response. If the node fails, raise NotFound or Unavailable with `prefix` before the message."""
+        if endpoint == _EXEC_INSPECT_ENDPOINT and request.match_info["id"] in self._cut_execs:
+            # The client took the cut for the end of the output, and would now report the command's exit code.
+            raise Unavailable(
+                f"the output is incomplete, because the connection to node {location.host} was lost: try again"
+            )
+
         client: HijackedConnection | None = None
+        is_relayed = False
         try:
             async with self._pool.connect(location) as stream, abort_on_disconnect(request.get_extra_info("socket")):
                 await _send_request(request, _build_request_head(request, endpoint, location), stream)
@@ -173,6 +192,7 @@ class RemoteContainerProxy:
                     await downstream.send(response)
                 if not is_complete:
                     await relay_streams(downstream, stream)
+                is_relayed = True
         except TunnelNotServed as error:
             reason = f" ({error.message})" if location.address else ""
             raise NotFound(
@@ -183,6 +203,8 @@ class RemoteContainerProxy:
         except ConnectionError as error:
             if client is None:
                 raise Unavailable(f"{prefix}: the connection to that node was lost ({error}): try again") from None
+            if endpoint == _EXEC_START_ENDPOINT and not is_relayed and not client.has_disconnected():
+                self._cut_execs.append(request.match_info["id"])
         return client
 
     def _cache_exec_location(self, response: bytes, location: ContainerLocation) -> None:
@@ -233,6 +255,8 @@ class HijackedClientStream:
 
 def _rewrite_target(request: web.Request, endpoint: str, location: ContainerLocation) -> str:
     parts = request.rel_url.raw_path.split("/")
+    if parts[1] == "v1.56":  # 0.8.0 nodes reject that version, which changes no forwarded endpoint
+        parts[1] = "v1.55"
     if "/containers/{id}" in endpoint:
         parts[parts.index("containers") + 1] = location.container_id
     return "/".join(parts) + (f"?{request.rel_url.raw_query_string}" if request.rel_url.raw_query_string else "")

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, NamedTuple, TypeVar
@@ -15,9 +16,9 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.api.response_values import timestamp_json
-from common.compose.names import STACK_LABEL
 from common.errors import Conflict, Forbidden, InvalidArgument, NoSpace, NotFound, ShoalError, Unavailable
 from common.masking import mask_credentials
+from common.model import EPOCH
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
     BACKUP_SITE_PATH,
@@ -35,6 +36,7 @@ from common.protocol.backup_api import (
 )
 from common.responses.backups import RestoreIdJson, RestoreStartedJson
 from common.settings import DaemonSettings
+from worker.api.access.private_values import mask_failures
 from worker.api.backups.backup_files import BackupFilesRequest
 from worker.api.backups.backups import (
     VOLUMES_PATH,
@@ -44,24 +46,26 @@ from worker.api.backups.backups import (
     ListBackupSnapshotsRequest,
     LocalBackupExecutor,
     RestoreVolumeRequest,
+    SnapshotListing,
 )
-from worker.api.tunnel.pool import NodeTunnelPool
+from worker.api.tunnel.fan_out import list_failures, list_nodes, query_nodes
+from worker.api.tunnel.pool import NodeTunnelPool, TunnelNotServed
 from worker.api.tunnel.remote_post import post_to_node
-from worker.engine.container.container import TASK_LABEL
-from worker.engine.containers import ContainerManager
+from worker.api.volume_usage import allows_remote_backup
+from worker.engine.volume_users import VolumeUsers
 from worker.membership.manager_api import LocalManagerClient
 from worker.storage.backups.directories import (
     MissedBackup,
     NodeBackups,
     describe_missed_backup,
     find_missed_backup,
-    merge_snapshots,
+    merge_directories,
 )
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.repository import ProgressMessages
 from worker.storage.backups.restore_check import describe_missing_backup
 from worker.storage.backups.scheduler import BackupScheduler
-from worker.storage.backups.selection import parse_restore_point
+from worker.storage.backups.selection import find_restore_candidates, parse_restore_point
 from worker.storage.backups.snapshots import BackupSnapshot, RestorePlan
 from worker.storage.backups.targets import BackupTargetStore
 from worker.volumes.local import LocalVolumeStore
@@ -91,8 +95,17 @@ class BackupRouter:
     local_node_id: Callable[[], str]
     scheduler: BackupScheduler
 
-    def back_up(self, request: BackupRequest) -> ProgressMessages:
-        return self._dispatch(request, "backup", self.local.back_up, request.volume, strict=True)
+    async def back_up(self, request: BackupRequest) -> ProgressMessages:
+        """Back up a volume. The error of a failed hook quotes its command and output, so it is masked."""
+        messages = self._dispatch(request, "backup", self.local.back_up, request.volume, strict=True)
+        try:
+            async with aclosing(messages):
+                async for message in messages:
+                    yield await mask_failures(message, self.manager)
+        except ShoalError as error:
+            masked = await mask_failures({"error": error.message}, self.manager)
+            error.message = masked["error"]
+            raise
 
     async def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
         """Restore a volume and report it to the manager. If the volume's primary was lost, the restoring node becomes the primary."""
@@ -152,8 +165,9 @@ class BackupRouter:
         self, node: NodeLocation | None, request: RestoreVolumeRequest | BackupFilesRequest, site: BackupSite
     ) -> MissedBackup | None:
         """Return a backup in another node's directory that a restore on `node` would miss."""
-        holders = self._list_other_holders(node, request, site)
-        if not holders:
+        recorded = self._list_other_holders(node, request, site)
+        everywhere = self._list_other_holders(node, request, await self._with_all_nodes(site))
+        if not everywhere:
             return None
 
         origins = (node.node_id if node else self.local_node_id(), self.scheduler.backups.cluster_tag)
@@ -162,7 +176,19 @@ class BackupRouter:
             target=request.target, key=request.key, full_target=request.full_target, volume=request.volume
         )
         own = await self._list_directory(node, listing)
-        return find_missed_backup(own, await self._list_directories(holders, listing), query)
+        # Any other node may have an unrelated volume with the same name, so its backups are the last resort.
+        holders = recorded if find_restore_candidates(own, query) else everywhere
+        results = await self._list_directories([holder.node for holder in holders], listing)
+        others = [_to_node_backups(holder, result) for holder, (_, result) in zip(holders, results, strict=True)]
+        return find_missed_backup(own, others, query)
+
+    async def _with_all_nodes(self, site: BackupSite) -> BackupSite:
+        """Add the remaining nodes as holders, if the target is a directory that the whole cluster uses."""
+        if site.target is None or not site.target.directory:
+            return site
+        recorded = {holder.node.node_id for holder in site.holders}
+        nodes = [node for node in await list_nodes(self.manager) if node.node_id not in recorded]
+        return replace(site, holders=[*site.holders, *(VolumeHolder(node=node, backed_up_at=EPOCH) for node in nodes)])
 
     def _list_other_holders(
         self, node: NodeLocation | None, request: BackupRequestBase, site: BackupSite
@@ -175,17 +201,12 @@ class BackupRouter:
         return []
 
     async def _list_directories(
-        self, holders: Sequence[VolumeHolder], request: ListBackupSnapshotsRequest
-    ) -> list[NodeBackups]:
-        async def list_holder(holder: VolumeHolder) -> NodeBackups:
-            if holder.node.address:
-                with suppress(ShoalError, TimeoutError):
-                    async with asyncio.timeout(OTHER_NODE_TIMEOUT):
-                        routed = self._apply_site(request, BackupSite(node=holder.node))
-                        return NodeBackups(holder, await self._list_directory(*routed))
-            return NodeBackups(holder, None)
+        self, nodes: Sequence[NodeLocation], request: ListBackupSnapshotsRequest, timeout: float = OTHER_NODE_TIMEOUT
+    ) -> list[tuple[NodeLocation, Sequence[BackupSnapshot] | ShoalError]]:
+        async def list_node(node: NodeLocation) -> Sequence[BackupSnapshot]:
+            return await self._list_snapshots_on(*self._apply_site(request, BackupSite(node=node)))
 
-        return await asyncio.gather(*map(list_holder, holders))
+        return await query_nodes(nodes, list_node, timeout)
 
     async def _list_directory(
         self, node: NodeLocation | None, request: ListBackupSnapshotsRequest
@@ -265,18 +286,28 @@ class BackupRouter:
             ]
         )
 
-    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
-        """List a repository. For one volume in a directory, also list those of the other nodes that have held the volume."""
-        node, request = await self._choose_listing_node(request)
-        site = await self._find_site(request, request.volume) if request.volume and not request.on else BackupSite()
-        holders = self._list_other_holders(node, request, site)
-        if not holders:
-            return await self._list_snapshots_on(node, request)
+    async def list_snapshots(
+        self, request: ListBackupSnapshotsRequest, node_timeout: float = OTHER_NODE_TIMEOUT
+    ) -> SnapshotListing:
+        """List a repository. A directory is a separate repository on each node, so list all that may have backups."""
+        site = BackupSite()
+        if not request.on:
+            site = await self._with_all_nodes(await self._find_site(request, request.volume))
+        _, with_target = self._apply_site(request, replace(site, node=None))
+        nodes = [holder.node for holder in site.holders if not holder.is_removed]
+        if not self._list_other_holders(None, with_target, site):
+            return SnapshotListing(snapshots=await self._list_snapshots_on(*await self._choose_listing_node(request)))
 
-        others = await self._list_directories(holders, request)
-        if not any(other.snapshots for other in others):
-            return await self._list_snapshots_on(node, request)
-        return merge_snapshots(await self._list_directory(node, request), others)
+        if all(node.node_id != self.local_node_id() for node in nodes):
+            nodes.append(NodeLocation(node_id=self.local_node_id(), host=socket.gethostname()))
+        results = await self._list_directories(nodes, with_target, node_timeout)
+        listings = {node.node_id: result for node, result in results if not isinstance(result, ShoalError)}
+        errors = [(node, result) for node, result in results if isinstance(result, ShoalError)]
+        failures = [(node, error) for node, error in errors if not _is_missing_repository(error)]
+        if not (listings or failures):
+            raise errors[0][1]
+        snapshots = await asyncio.to_thread(merge_directories, listings)
+        return SnapshotListing(snapshots=snapshots, unreachable=list_failures(failures))
 
     async def _choose_listing_node(
         self, request: ListBackupSnapshotsRequest
@@ -287,7 +318,7 @@ class BackupRouter:
         self, node: NodeLocation | None, request: ListBackupSnapshotsRequest
     ) -> list[BackupSnapshot]:
         if node is None:
-            return [*await self.local.list_snapshots(request)]
+            return [*(await self.local.list_snapshots(request)).snapshots]
         async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/snapshots", request)) as lines:
             return msgspec.json.decode(b"".join([line async for line in lines]), type=list[BackupSnapshot])
 
@@ -376,6 +407,17 @@ class BackupRouter:
         return replace(request, full_target=target)
 
 
+def _is_missing_repository(error: ShoalError) -> bool:
+    """Return whether the node has never saved a backup in the directory."""
+    return isinstance(error, NotFound) and not isinstance(error, TunnelNotServed)
+
+
+def _to_node_backups(holder: VolumeHolder, result: Sequence[BackupSnapshot] | ShoalError) -> NodeBackups:
+    if not isinstance(result, ShoalError):
+        return NodeBackups(holder, result)
+    return NodeBackups(holder, [] if _is_missing_repository(result) else None)
+
+
 def restore_in_place_route(router: BackupRouter) -> web.RouteDef:
     async def begin(request: web.Request) -> web.Response:
         body = await http.read_json(request, RestoreVolumeRequest)
@@ -392,15 +434,15 @@ class PeerBackupHandler(LocalBackupExecutor):
         backups: BackupOperations,
         settings: DaemonSettings,
         volumes: LocalVolumeStore,
-        containers: ContainerManager,
+        users: VolumeUsers,
     ) -> None:
         super().__init__(backups)
         self._settings = settings
         self._volumes = volumes
-        self._containers = containers
+        self._users = users
 
     def back_up(self, request: BackupRequest) -> ProgressMessages:
-        if not self._is_accessible(request.volume):
+        if not allows_remote_backup(self._settings, self._users, self._volumes.get(request.volume)):
             raise Forbidden(
                 f"volume {request.volume} does not belong to a service: run the backup on the node that has the volume"
             )
@@ -415,14 +457,8 @@ class PeerBackupHandler(LocalBackupExecutor):
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
         return super().check_repository(require_credentials(request))
 
-    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
+    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> SnapshotListing:
         return await super().list_snapshots(require_credentials(request))
-
-    def _is_accessible(self, name: str) -> bool:
-        if self._settings.managers_reach == "all" or STACK_LABEL in (self._volumes.get(name).labels or {}):
-            return True
-        tasks = (container for container in self._containers.list() if TASK_LABEL in container.labels)
-        return any(mount.name == name for container in tasks for mount in container.record.mounts)
 
 
 def require_credentials(request: R) -> R:

@@ -67,6 +67,7 @@ RESPONSE_RULES: dict[str, tuple[ApiVersionRule, ...]] = {
         ),
         FieldDefaultsBeforeVersion((1, 52), "Config", {"OnBuild": None}),
         FieldsAddedInVersion((1, 52), ("Storage",)),
+        FieldsAddedInVersion((1, 56), ("HostConfig.Umask",)),
     ),
     "GET /images/json": (
         TransformBeforeVersion((1, 43), "*", _add_none_placeholders),
@@ -103,7 +104,7 @@ RESPONSE_RULES: dict[str, tuple[ApiVersionRule, ...]] = {
         FieldDefaultsBeforeVersion((1, 50), "", {"BridgeNfIptables": False, "BridgeNfIp6tables": False}),
         FieldsRemovedInVersion((1, 52), ("KernelMemoryTCP",)),
     ),
-    "GET /events": (FieldsRemovedInVersion((1, 52), ("status", "id", "from")),),
+    "GET /events": (FieldsRemovedInVersion((1, 52), ("*.status", "*.id", "*.from")),),  # of a batch
     "GET /networks/{id}": (FieldsAddedInVersion((1, 52), ("Status",)),),
     "GET /system/df": (
         FieldDefaultsBeforeVersion((1, 42), "", {"BuilderSize": 0}),

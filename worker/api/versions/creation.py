@@ -30,6 +30,8 @@ def upgrade_host_config(request: web.Request, host: HostConfig) -> HostConfig:
         host = replace(
             host, port_bindings={port: bindings or [PortBinding()] for port, bindings in host.port_bindings.items()}
         )
+    if version < (1, 56):
+        host = replace(host, umask=None)
     return host
 
 

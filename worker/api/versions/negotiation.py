@@ -8,7 +8,7 @@ from common.errors import InvalidArgument
 
 ApiVersion = tuple[int, int]
 
-MAX_API_VERSION = "1.55"
+MAX_API_VERSION = "1.56"
 MIN_API_VERSION = "1.24"
 API_VERSION_KEY: web.RequestKey[ApiVersion] = web.RequestKey("api-version", tuple)
 

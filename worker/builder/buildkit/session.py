@@ -57,6 +57,9 @@ class BuildSession:
             return RegistryCredentials(identity_token=response.secret) if response.secret else ANONYMOUS
         return RegistryCredentials(username=response.username, password=response.secret, server_address=registry)
 
+    def get_cluster_credentials(self, registry: str) -> RegistryCredentials:
+        return ANONYMOUS
+
     async def has_ssh_agent(self, id: str) -> bool:
         try:
             await self.grpc_client.call(f"{_SSH_SERVICE_PATH}CheckAgent", CheckAgentRequest(id=id), CheckAgentResponse)

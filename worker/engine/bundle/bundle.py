@@ -7,13 +7,16 @@ from typing import Any
 
 import structlog
 
+from common.host.oom import read_oom_score
 from common.model.container import HostConfig
 from worker.engine.bundle.limits import oci_resources
+from worker.engine.bundle.oom_score import choose_oom_score
 from worker.engine.container.container import Container
 from worker.engine.spec.devices import missing_device_warnings, oci_devices
 from worker.engine.spec.merge import build_environment
 from worker.engine.spec.security import SecurityOptions, masked_paths, parse_security, read_only_paths
 from worker.engine.spec.ulimits import oci_rlimits
+from worker.host.capacity import read_memory_capacity
 from worker.runtime import capabilities
 from worker.runtime.init import INIT_MOUNT_PATH
 from worker.runtime.users import resolve_user
@@ -27,7 +30,7 @@ def build_oci_config(
     rootfs: Path,
     mounts: list[dict[str, Any]],
     namespaces: list[dict[str, Any]],
-    cgroup: str,
+    cgroup_root: str,
 ) -> dict[str, Any]:
     """Return config.json without the seccomp section. Raises InvalidArgument if a user, group or device does not exist."""
     config, host = container.config, container.host_config
@@ -36,15 +39,16 @@ def build_oci_config(
     for warning in missing_device_warnings(host):
         log.warning("mapped device is missing", container=container.id, reason=warning)
 
+    oom_score = choose_oom_score(host, read_memory_capacity(cgroup_root), read_oom_score())
     spec: dict[str, Any] = {
         "ociVersion": "1.0.2",
-        "process": _build_process(container, hostname, rootfs, security),
+        "process": _build_process(container, hostname, rootfs, security, oom_score),
         "root": {"path": str(rootfs), "readonly": host.readonly_rootfs},
         "mounts": mounts,
         "annotations": dict(host.annotations),
         "linux": {
             "namespaces": namespaces,
-            "cgroupsPath": cgroup,
+            "cgroupsPath": f"{cgroup_root}/{container.id}",
             "resources": {**oci_resources(host), "devices": rules},
             "devices": nodes,
             "maskedPaths": masked_paths(host, security),
@@ -60,7 +64,9 @@ def build_oci_config(
     return spec
 
 
-def _build_process(container: Container, hostname: str, rootfs: Path, security: SecurityOptions) -> dict[str, Any]:
+def _build_process(
+    container: Container, hostname: str, rootfs: Path, security: SecurityOptions, oom_score: int
+) -> dict[str, Any]:
     config, host = container.config, container.host_config
     identity = resolve_user(rootfs, config.user, host.group_add or ())
     granted = capabilities.resolve_capabilities(host.cap_add, host.cap_drop, host.privileged)
@@ -76,8 +82,10 @@ def _build_process(container: Container, hostname: str, rootfs: Path, security: 
         "capabilities": sets,
         "rlimits": oci_rlimits(host.ulimits),
         "noNewPrivileges": security.no_new_privileges,
-        "oomScoreAdj": host.oom_score_adj,
+        "oomScoreAdj": oom_score,
     }
+    if host.umask is not None:
+        process["user"]["umask"] = host.umask
     if config.tty and any(host.console_size):
         process["consoleSize"] = {"height": host.console_size[0], "width": host.console_size[1]}
     if container.record.process_label:

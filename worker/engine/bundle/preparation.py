@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import platform
+from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ from worker.engine.bundle import bundle_mounts, userns
 from worker.engine.bundle.bundle import build_oci_config
 from worker.engine.bundle.docker_socket_mounts import remove_directory_mount_points
 from worker.engine.bundle.mount_plan import ContainerMountPlan
-from worker.engine.container.container import Container
+from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.spec import device_requests, links
 from worker.engine.spec.log_config import log_rotation_limits
@@ -25,6 +26,7 @@ from worker.engine.spec.merge import merge_env
 from worker.engine.spec.namespaces import check_userns_compatible, ipc_namespace_owner, oci_namespaces
 from worker.engine.spec.networking import netns_path, open_or_join_network_sandbox, sandbox_etc_mounts
 from worker.engine.spec.security import parse_security
+from worker.host.capacity import read_process_capacity
 from worker.host.gather import gather_pair
 from worker.host.userns import map_to_host_ids, user_namespace_path
 from worker.network.base import NetworkSandbox
@@ -32,6 +34,8 @@ from worker.runtime import apparmor, capabilities, seccomp
 from worker.runtime.base import ContainerLaunchSpec
 from worker.runtime.oci import has_runtime
 from worker.runtime.process import chown_pipes
+
+_DEFAULT_PROCESS_PERCENTAGE = 20  # of the node's capacity
 
 
 async def create_runtime_container(deps: ContainerDeps, container: Container) -> int:
@@ -52,8 +56,8 @@ async def create_runtime_container(deps: ContainerDeps, container: Container) ->
     with ContainerMountPlan(container, deps.volumes, deps.images, root) as plan:
         mounts = await plan.prepare_mounts(_prepare_shared_memory(deps, container), sandbox_etc_mounts(sandbox))
         namespaces = oci_namespaces(container.host_config, deps.index, netns_path(sandbox))
-        cgroup = f"{deps.settings.cgroup_root}/{container.id}"
-        spec = build_oci_config(container, _hostname(deps, container, sandbox), rootfs, mounts, namespaces, cgroup)
+        hostname = _hostname(deps, container, sandbox)
+        spec = build_oci_config(container, hostname, rootfs, mounts, namespaces, deps.settings.cgroup_root)
         _add_requested_devices(deps, container, spec)
         spec["process"]["env"] = merge_env(link_env, spec["process"]["env"])
         if profile := spec["process"].get("apparmorProfile"):
@@ -65,9 +69,19 @@ async def create_runtime_container(deps: ContainerDeps, container: Container) ->
         with userns.apply_user_namespace(spec, container.bundle, deps.settings, users, container.record.mounts):
             write_file_atomically(container.bundle / "config.json", msgspec.json.encode(spec), durable=False)
             pid = await deps.runtime.create(_build_launch_spec(container, runtime, spec))
+        _apply_default_process_limit(deps, container)
         if users is not None:
             chown_pipes(pid, map_to_host_ids(pid, spec["process"]["user"]))
         return pid
+
+
+def _apply_default_process_limit(deps: ContainerDeps, container: Container) -> None:
+    """Limit a task that sets no limit. In the bundle, it would fail every start on a node that cannot enforce it."""
+    if TASK_LABEL not in container.labels or container.host_config.pids_limit is not None:
+        return
+    if capacity := read_process_capacity(deps.settings.cgroup_root):
+        with suppress(OSError):  # `doctor` reports a missing controller
+            deps.runtime.cgroup(container.id).set_process_limit(capacity * _DEFAULT_PROCESS_PERCENTAGE // 100)
 
 
 def _add_requested_devices(deps: ContainerDeps, container: Container, spec: dict[str, Any]) -> None:
@@ -116,7 +130,7 @@ def _build_launch_spec(container: Container, runtime: str, spec: dict[str, Any])
     config, log, user = container.config, container.host_config.log_config, spec["process"]["user"]
     is_root = not (user["uid"] or user["gid"])
     bound = {mount["destination"] for mount in spec["mounts"] if mount["type"] == "bind"}
-    limits = log_rotation_limits(log)
+    limits = log_rotation_limits(log, has_default_limits=container.record.has_default_log_limits)
     return ContainerLaunchSpec(
         id=container.id,
         runtime=runtime,

@@ -63,7 +63,7 @@ class Container:
         # fires on state changes and when a user restart finishes
         self._state_changed: RecurringEvent[None] = RecurringEvent()
         self.log_forward_lock = asyncio.Lock()  # held while a run's lines are forwarded to a log server
-        self.log_forward_abandoned = asyncio.Event()
+        self.log_removed_at: float | None = None  # on the monotonic clock
         self.log_server_error: LogServerError | None = None
         self.cached_summary: dict[str, Any] | None = None
 

@@ -10,6 +10,7 @@ from datetime import datetime
 import msgspec
 
 from common.model.container import ContainerConfig, EndpointSettings, HostConfig
+from common.model.task import FailedForks, MemoryKills
 
 
 class MountPoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -60,6 +61,7 @@ class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
     process_label: str = ""
     mount_label: str = ""
     has_startup_probes: bool = False  # see worker/engine/lifecycle/startup_probes.py
+    has_default_log_limits: bool = False  # false for the containers of 0.8.0 and earlier, whose logs must not be cut
 
     @property
     def delivery_root(self) -> str:
@@ -109,6 +111,8 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int = 0
     error: str = ""
     oom_killed: bool = False
+    memory_kills: MemoryKills | None = None
+    failed_forks: FailedForks | None = None
     started_at: datetime | None = None
     finished_at: datetime | None = None
     restart_count: int = 0

@@ -39,6 +39,7 @@ from worker.engine.spec.security import choose_selinux_labels
 from worker.engine.spec.validate import complete_container_config, complete_host_config, requested_endpoints
 from worker.host.gather import gather_pair
 from worker.images.base import Image
+from worker.images.layout import translate_disk_full
 from worker.runtime.syscalls import makedirs_beneath, open_in_root
 from worker.volumes.base import ANONYMOUS_LABEL
 
@@ -81,7 +82,8 @@ async def create_container(
         )
         container = Container(record, ContainerState(), parts.store)
         try:
-            await _create_resources(parts, container, image)
+            with translate_disk_full("the container"):
+                await _create_resources(parts, container, image)
             if inherited and inherited.root:  # last, so that an earlier failure leaves the files in place
                 await parts.images.inherit_writable_layer(id, inherited.root)
         except BaseException:
@@ -143,6 +145,7 @@ def _build_record(
         host=completed,
         endpoints={canonical_network_name(network, deps.networks): settings for network, settings in endpoints.items()},
         mounts=tuple(_pin_image_mount(deps, point) for point in points),
+        has_default_log_limits=True,
     )
     return record, warnings
 

@@ -27,6 +27,7 @@ from worker.runtime.execs import ExecProcess
 from worker.runtime.start_errors import CommandStartFailed
 
 EXEC_RETENTION = 300.0  # seconds for which a finished exec can be inspected
+EXIT_STREAM_FAILED = 255
 
 
 @dataclass(eq=False)
@@ -39,6 +40,7 @@ class ExecInstance:
     starting: bool = False
     handle: ExecProcess | None = None
     exit_code: int | None = None
+    has_stream_failed: bool = False  # the daemon has lost input or output of an attached client
     ended_at: float = 0.0
     start_attempted: asyncio.Event = field(default_factory=asyncio.Event)
     exited: asyncio.Event = field(default_factory=asyncio.Event)
@@ -56,10 +58,13 @@ class ExecInstance:
     def inspect(self) -> dict[str, Any]:
         """Return the response to GET /exec/{id}/json."""
         request = self.config
+        exit_code = self.exit_code
+        if self.has_stream_failed and not exit_code:
+            exit_code = EXIT_STREAM_FAILED  # Docker's client reports success for 0 and for null
         return {
             "ID": self.id,
             "Running": self.running,
-            "ExitCode": self.exit_code,
+            "ExitCode": exit_code,
             "ProcessConfig": {
                 "tty": request.tty,
                 "entrypoint": request.cmd[0],
@@ -117,8 +122,13 @@ class ExecManager:
             raise Conflict(f"Error: Exec command {instance.id} is already running", ("exec", instance.id))
         instance.starting = True
 
-    async def start(self, instance: ExecInstance, console_size: list[int] | None = None) -> StdioStreams:
-        """Start a reserved exec and return its streams, which the caller must close. A failed start records Docker's exit code."""
+    async def start(
+        self, instance: ExecInstance, console_size: list[int] | None = None, *, has_output_pipes: bool = False
+    ) -> StdioStreams:
+        """Start a reserved exec and return its streams, which the caller must close. A failed start records Docker's exit code.
+
+        With `has_output_pipes`, the caller must also read and close the handle's `output_pipes`, which a terminal does not have.
+        """
         request = (
             instance.config
             if console_size is None
@@ -127,7 +137,14 @@ class ExecManager:
         try:
             process = build_exec_process(instance.container, request)
             owner = map_to_host_ids(instance.container.pid, process["user"])
-            spec = ExecSpec(id=instance.id, process=process, tty=request.tty, stdin=request.attach_stdin, owner=owner)
+            spec = ExecSpec(
+                id=instance.id,
+                process=process,
+                tty=request.tty,
+                stdin=request.attach_stdin,
+                owner=owner,
+                has_output_pipes=has_output_pipes,
+            )
             handle = await exec_between_freezes(self._runtime, instance.container, spec)
         except ShoalError as error:
             self._record_exit(instance, error.exit_code if isinstance(error, CommandStartFailed) else 126)

@@ -8,47 +8,30 @@ from __future__ import annotations
 
 import asyncio
 import platform
-from collections.abc import Sequence
+import time
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing, closing, suppress
 from pathlib import Path
 
 import msgspec
 import structlog
 
-from common.aio.backoff import Backoff
-from common.aio.timeouts import wait_event
 from common.errors import Unavailable
 from common.fs.durable import write_file_atomically
 from common.model.task import LogServerError
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.deps import ContainerDeps
+from worker.engine.lifecycle.log_sender import LogCursor, LogSender
 from worker.engine.spec.log_config import log_attributes, log_tag
 from worker.runtime.base import LogLine
-from worker.runtime.logdrivers.base import LogDriver, LogSourceContainer
+from worker.runtime.logdrivers.base import ForwardingLogDriver, LogSourceContainer
 from worker.runtime.logdrivers.registry import LOG_DRIVERS
 
 log = structlog.get_logger()
 LOG_SERVER_EVENT = "log_server"  # published when the log server of a task becomes unreachable or reachable
 _MAX_REASON_LENGTH = 200  # characters
-_RECONNECT_BACKOFF = 0.5, 30.0  # seconds: initial, maximum
 _FLUSH_TIMEOUT = 5.0  # seconds that a removal waits for unsent lines
-
-
-class LogCursor(msgspec.Struct, frozen=True):
-    """Marks the last line sent: its timestamp, and how many lines with that timestamp were sent."""
-
-    nanos: int = 0
-    count: int = 0
-
-    def skip_sent(self, lines: Sequence[LogLine]) -> Sequence[LogLine]:
-        """Drop the lines already sent. `lines` must start with the first line at or after the cursor's timestamp."""
-        skipped = 0
-        while skipped < min(self.count, len(lines)) and lines[skipped].nanos == self.nanos:
-            skipped += 1
-        return lines[skipped:]
-
-    def advance(self, lines: Sequence[LogLine]) -> LogCursor:
-        last = lines[-1].nanos
-        return LogCursor(last, sum(line.nanos == last for line in lines) + (self.count if last == self.nanos else 0))
+_REMOVED_LOG_TIMEOUT = 300.0  # seconds for which sending continues after that
 
 
 def should_forward_logs(deps: ContainerDeps, container: Container) -> bool:
@@ -91,7 +74,7 @@ def _describe_server(container: Container) -> str:
     return config.config.get(f"{config.type}-address") or config.type
 
 
-def _create_driver(container: Container) -> LogDriver:
+def _create_driver(container: Container) -> ForwardingLogDriver:
     record, config = container.record, container.host_config.log_config
     origin = LogSourceContainer(
         id=record.id,
@@ -108,94 +91,75 @@ def _create_driver(container: Container) -> LogDriver:
 
 
 async def forward_logs(deps: ContainerDeps, container: Container) -> None:
-    """Forward lines until the current run has ended and all are sent, or the container is removed."""
-    file = deps.store.container_dir(container.id) / "sent.json"
-    async with container.log_forward_lock:  # an earlier run's lines go first
-        cursor = _load_cursor(file)
-        driver = _RetryingDriver(deps, _create_driver(container), container)
-        first_batch = True
-        try:
-            await driver.connect_while_running()
-            reader = deps.runtime.log(container.id, container.log_path)
-            async for batch in reader.read_batches(follow=True, since=cursor.nanos or None):
-                unsent = cursor.skip_sent(batch) if first_batch else batch
-                first_batch = first_batch and not batch
-                if unsent:
-                    if not await driver.send(unsent):
-                        return
-                    cursor = cursor.advance(unsent)
-                    write_file_atomically(file, msgspec.json.encode(cursor), durable=False)
-        finally:
-            driver.close()
+    """Forward lines until the current run has ended and all are sent, or a few minutes after the container is removed."""
+    source = _ContainerLogSource(deps, container)
+    with closing(LogSender(_create_driver(container), source)) as sender:
+        async with container.log_forward_lock:  # an earlier run's lines go first
+            cursor = _load_cursor(source.cursor_file)
+            async with aclosing(_read_unsent_lines(deps, container, cursor)) as batches:
+                await sender.send_all(batches, cursor)
+        source.owns_cursor = False
+        await sender.settle()
+
+
+async def _read_unsent_lines(
+    deps: ContainerDeps, container: Container, cursor: LogCursor
+) -> AsyncGenerator[Sequence[LogLine], None]:
+    reader = deps.runtime.log(container.id, container.log_path)
+    is_first_batch = True
+    async for batch in reader.read_batches(follow=True, since=cursor.nanos or None):
+        unsent = cursor.skip_sent(batch) if is_first_batch else batch
+        is_first_batch = is_first_batch and not batch
+        if unsent:
+            yield unsent
 
 
 async def flush_logs(container: Container) -> None:
-    """Wait a few seconds for unsent lines before the log is deleted, then abandon forwarding."""
-    try:
+    """Wait a few seconds for unsent lines before the log is deleted. The rest is then sent from its open files."""
+    with suppress(TimeoutError):
         async with asyncio.timeout(_FLUSH_TIMEOUT), container.log_forward_lock:
             pass
-    except TimeoutError:
-        log.warning("timed out forwarding logs of removed container", container=container.id)
-    container.log_forward_abandoned.set()
+    container.log_removed_at = time.monotonic()
 
 
-class _RetryingDriver:
-    """Wraps a driver to reconnect and resend with exponential backoff, and maintains `Container.log_server_error`."""
+class _ContainerLogSource:
+    """Implements LogSource, and maintains `Container.log_server_error`."""
 
-    def __init__(self, deps: ContainerDeps, driver: LogDriver, container: Container) -> None:
+    def __init__(self, deps: ContainerDeps, container: Container) -> None:
         self._deps = deps
-        self._driver = driver
         self._container = container
-        self._is_open = False
-        self._failures = 0  # consecutive
+        self.cursor_file = deps.store.container_dir(container.id) / "sent.json"
+        self.owns_cursor = True  # until the next run's lines are forwarded
 
-    async def connect_while_running(self) -> None:
-        """Connect before the first line, so that an outage is also reported for a container that prints nothing."""
-        backoff = Backoff(*_RECONNECT_BACKOFF)
-        while self._container.running and not await self._try_send(()):
-            await wait_event(backoff.next_delay(), self._container.log_forward_abandoned)
+    def is_running(self) -> bool:
+        return self._container.running
 
-    async def send(self, lines: Sequence[LogLine]) -> bool:
-        """Send `lines`, retrying until they arrive. Return False if the container was removed first."""
-        backoff = Backoff(*_RECONNECT_BACKOFF)
-        while not await self._try_send(lines):
-            if await wait_event(backoff.next_delay(), self._container.log_forward_abandoned):
-                return False
-        return not self._container.log_forward_abandoned.is_set()
-
-    async def _try_send(self, lines: Sequence[LogLine]) -> bool:
-        try:
-            if not self._is_open:
-                await self._driver.open()
-                self._is_open = True
-            if lines:
-                await self._driver.send(lines)
-        except OSError as error:
-            self.close()
-            self._record_failure(error)
+    def is_abandoned(self) -> bool:
+        removed_at = self._container.log_removed_at
+        if removed_at is None or time.monotonic() < removed_at + _REMOVED_LOG_TIMEOUT:
             return False
-
-        self._failures = 0
-        self._set_error(None)
+        log.warning("timed out forwarding logs of removed container", container=self._container.id)
         return True
 
-    def _record_failure(self, error: OSError) -> None:
-        """Report the second failure in a row. The first may only mean that the server has closed an idle connection."""
-        self._failures += 1
-        if self._failures == 2:
-            log.warning("log server is unreachable", container=self._container.id, error=str(error))
-            self._set_error(LogServerError(server=_describe_server(self._container), reason=_describe_error(error)))
+    def save_cursor(self, cursor: LogCursor) -> None:
+        if self.owns_cursor and self._container.log_removed_at is None:
+            with suppress(OSError):  # a full disk must not stop forwarding
+                write_file_atomically(self.cursor_file, msgspec.json.encode(cursor), durable=False)
 
-    def _set_error(self, error: LogServerError | None) -> None:
-        if error == self._container.log_server_error:
+    def report_outage(self, error: OSError | None) -> None:
+        container = self._container
+        if (error is None) == (container.log_server_error is None):
             return
-        self._container.log_server_error = error
-        if TASK_LABEL in self._container.labels:
-            self._deps.publish_event(self._container, LOG_SERVER_EVENT)
 
-    def close(self) -> None:
-        self._is_open = False
-        self._driver.close()
+        if error is None:
+            container.log_server_error = None
+        else:
+            log.warning("log server is unreachable", container=container.id, error=str(error))
+            container.log_server_error = LogServerError(
+                server=_describe_server(container), reason=_describe_error(error)
+            )
+        if TASK_LABEL in container.labels and container.log_removed_at is None:
+            self._deps.publish_event(container, LOG_SERVER_EVENT)
 
 
 def _load_cursor(file: Path) -> LogCursor:

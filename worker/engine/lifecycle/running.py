@@ -17,6 +17,7 @@ from worker.engine.container.deps import ContainerDeps
 from worker.engine.lifecycle import log_forwarding
 from worker.engine.lifecycle.freezer import forget_freezes
 from worker.engine.lifecycle.health import initial_health, watch_health
+from worker.engine.lifecycle.limit_watch import record_limit_counters
 from worker.engine.lifecycle.removal import auto_remove_container, release_run_resources
 from worker.engine.lifecycle.stopping import stop_container
 from worker.engine.spec import links
@@ -113,7 +114,7 @@ async def _start_run(deps: ContainerDeps, container: Container, *, restart_count
         status="running", starting=False, pid=pid, exit_code=0, error="", oom_killed=False, manually_stopped=False,
         started_at=datetime.now(UTC), restart_count=restart_count, health=initial_health(container),
         stopped_by_shutdown=False, exit_unknown=False, stopped_by_daemon=False, monitor_lost=False, was_killed=False,
-        is_held=False,
+        is_held=False, memory_kills=None, failed_forks=None,
     )  # fmt: skip
     deps.publish_event(container, "start")
     links.refresh_linking_hosts_files(deps, container)
@@ -147,6 +148,7 @@ async def _watch_exit(deps: ContainerDeps, container: Container) -> None:
         exit = await deps.runtime.wait(container.id)
     finally:
         unsubscribe()
+    await record_limit_counters(deps, container)
     async with container.lock:
         delay = await _finish_run(deps, container, exit)
     if delay is not None:

@@ -49,17 +49,16 @@ class LogRotationLimits(NamedTuple):
     compress: bool = False
 
 
-def complete_log_config(requested: LogConfig, settings: DaemonSettings, *, rotate: bool = False) -> LogConfig:
-    """Validate and complete a log config. The daemon's log options apply only to the default driver. Raises InvalidArgument.
-
-    With `rotate`, json-file without a `max-size` gets the limits that the other drivers have by default.
-    """
+def complete_log_config(requested: LogConfig, settings: DaemonSettings) -> LogConfig:
+    """Validate and complete a log config. The daemon's log options apply only to the default driver. Raises InvalidArgument."""
     config = msgspec.structs.replace(requested, type=requested.type or settings.log_driver)
+    options = requested.config
+    if (
+        not requested.type and config.type in LOG_DRIVERS
+    ):  # a new default driver must not invalidate a container's limits
+        options = {f"cache-{name}" if name in _ROTATION_OPTIONS else name: value for name, value in options.items()}
     if config.type == settings.log_driver != "none":
-        config = msgspec.structs.replace(config, config={**settings.log_opts, **requested.config})
-    if rotate and config.type == "json-file" and "max-size" not in config.config:
-        defaults = {"max-size": f"{_LOCAL_MAX_SIZE >> 20}m", "max-file": str(_LOCAL_MAX_FILES)}
-        config = msgspec.structs.replace(config, config=defaults | config.config)
+        config = msgspec.structs.replace(config, config={**settings.log_opts, **options})
     if config.type not in _OPTIONS_BY_DRIVER:
         raise InvalidArgument(f"logger: no log driver named '{config.type}' is registered")
     for name, value in config.config.items():
@@ -100,17 +99,22 @@ def _check_option(name: str, value: str) -> None:
             raise InvalidArgument(f"invalid log opt {name}={value}: {error}") from None
 
 
-def log_rotation_limits(config: LogConfig) -> LogRotationLimits:
-    """Return the rotation limits. `config` must have its defaults applied."""
+def log_rotation_limits(config: LogConfig, *, has_default_limits: bool = True) -> LogRotationLimits:
+    """Return the rotation limits. `config` must be completed.
+
+    Unlike in Docker, json-file without a `max-size` gets the limits of the other drivers, if it `has_default_limits`. They are not
+    stored in the config, because tools that compare it with their own, such as Terraform, would recreate the container.
+    """
     options = {name.removeprefix("cache-"): value for name, value in config.config.items()}
-    local = config.type != "json-file"
-    size = options.get("max-size", "")
-    default = _LOCAL_MAX_SIZE if local else -1
-    return LogRotationLimits(
-        size=-1 if size == "-1" else _parse_size(size) if size else default,
-        files=int(options.get("max-file", _LOCAL_MAX_FILES if local else 1)),
-        compress=bool_option(options, "compress"),
-    )
+    if config.type != "json-file" or (has_default_limits and "max-size" not in options):
+        defaults = LogRotationLimits(_LOCAL_MAX_SIZE, _LOCAL_MAX_FILES)
+    else:
+        defaults = LogRotationLimits()
+
+    size = defaults.size
+    if text := options.get("max-size"):
+        size = -1 if text == "-1" else _parse_size(text)
+    return LogRotationLimits(size, int(options.get("max-file", defaults.files)), bool_option(options, "compress"))
 
 
 def is_log_readable(config: LogConfig) -> bool:

@@ -14,7 +14,6 @@ from common.model.container import ContainerConfig, EndpointSettings, HostConfig
 from common.settings import DaemonSettings
 from common.specs.container_checks import check_isolation
 from common.specs.devices import NVIDIA_RUNTIME
-from worker.engine.container.container import TASK_LABEL
 from worker.engine.spec import ports
 from worker.engine.spec.devices import check_devices, missing_device_warnings
 from worker.engine.spec.health_config import health_warnings, validate_healthcheck
@@ -117,10 +116,10 @@ def complete_host_config(
         warnings.append("Published ports are discarded when using host network mode")
     if config.network_disabled:
         limited = msgspec.structs.replace(limited, network_mode="none")
-    return _with_defaults(limited, settings, is_task=TASK_LABEL in config.labels), warnings
+    return _with_defaults(limited, settings), warnings
 
 
-def _with_defaults(host: HostConfig, settings: DaemonSettings, *, is_task: bool) -> HostConfig:
+def _with_defaults(host: HostConfig, settings: DaemonSettings) -> HostConfig:
     mode = host.network_mode
     return msgspec.structs.replace(
         host,
@@ -128,7 +127,7 @@ def _with_defaults(host: HostConfig, settings: DaemonSettings, *, is_task: bool)
         ipc_mode=host.ipc_mode or settings.default_ipc_mode,
         cgroupns_mode="private" if has_private_cgroupns(host, settings.default_cgroupns_mode) else "host",
         shm_size=host.shm_size or DEFAULT_SHM_SIZE,
-        log_config=complete_log_config(host.log_config, settings, rotate=is_task),
+        log_config=complete_log_config(host.log_config, settings),
         runtime=host.runtime or Path(settings.runtime).name,
         restart_policy=msgspec.structs.replace(host.restart_policy, name=host.restart_policy.name or "no"),
     )

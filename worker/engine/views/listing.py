@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
@@ -20,7 +18,7 @@ from worker.engine.views import formatting
 from worker.images.base import Image
 
 LIST_FILTERS = (
-    "ancestor", "before", "expose", "exited", "health", "id", "isolation", "is-task", "label", "label!", "name", "network",
+    "ancestor", "annotation", "before", "expose", "exited", "health", "id", "isolation", "is-task", "label", "label!", "name", "network",
     "publish", "since", "status", "volume",
 )  # fmt: skip
 _STATES = ("created", "running", "paused", "restarting", "removing", "exited", "dead")
@@ -40,13 +38,11 @@ async def list_container_summaries(
     builder = _SummaryBuilder(deps)
     summaries = [builder.summarize(container) for container in (matches[:limit] if limit > 0 else matches)]
     if size:
-        await asyncio.gather(*(_add_sizes(deps, summary) for summary in summaries))
+        sizes = await deps.images.measure_containers([summary["Id"] for summary in summaries])
+        for summary in summaries:
+            if summary["Id"] in sizes:
+                summary["SizeRw"], summary["SizeRootFs"] = sizes[summary["Id"]]
     return summaries
-
-
-async def _add_sizes(deps: ContainerDeps, summary: dict[str, Any]) -> None:
-    with suppress(NotFound):
-        summary["SizeRw"], summary["SizeRootFs"] = await deps.images.container_sizes(summary["Id"])
 
 
 class _ContainerFilter:
@@ -85,6 +81,7 @@ class _ContainerFilter:
             and filters.matches_prefix("id", container.id)
             and filters.matches_regex("name", container.name, f"/{container.name}")
             and filters.matches_labels(container.labels)
+            and filters.matches_labels(container.host_config.annotations, "annotation")
             and (
                 not self._exited
                 or (state.finished_at is not None and state.exit_code in self._exited and not container.running)

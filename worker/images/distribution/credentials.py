@@ -46,6 +46,12 @@ def credentials_from_headers(headers: Mapping[str, str], domain: str) -> Registr
     return ANONYMOUS
 
 
+def credentials_for_registry(auth_headers: Iterable[str], domain: str) -> list[RegistryCredentials]:
+    """Decode X-Registry-Auth values, and omit those that name another registry."""
+    candidates = (credentials_from_headers({AUTH_HEADER: header}, domain) for header in auth_headers if header)
+    return [auth for auth in candidates if registry_host(auth.server_address or domain) == registry_host(domain)]
+
+
 async def try_credentials(
     candidates: Iterable[RegistryCredentials], attempt: Callable[[RegistryCredentials], Awaitable[T]]
 ) -> T:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -33,6 +33,10 @@ class ImageDescription(NamedTuple):
         with suppress(NotFound):
             return self.manifest_digests[best_platform_index(platform, self.platforms)]
         return ""
+
+    def has_same_images(self, other: ImageDescription, platforms: Collection[Platform]) -> bool:
+        """Return whether nodes of these platforms would pull the same images. An index also changes for others, and for attestations."""
+        return bool(platforms) and all(self.manifest_digest_for(p) == other.manifest_digest_for(p) for p in platforms)
 
     def to_api(self) -> dict[str, Any]:
         """Return the body of GET /distribution/{name}/json."""

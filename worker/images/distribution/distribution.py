@@ -13,6 +13,7 @@ from common.api.filters import QueryFilters
 from common.errors import NotFound, Unavailable
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference
+from worker.host.registry_errors import PullDenied
 from worker.images.distribution.confined import is_caller_confined
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 from worker.images.distribution.describe import ImageDescriber, ImageDescription
@@ -160,6 +161,20 @@ class RegistryOperations:
         """Return the digest of a reference at its registry, which also proves that the credentials give access to the image."""
         head = await self._query(reference, credentials, ImagePullSource.resolve, is_optional=is_optional)
         return head.digest
+
+    async def peek_digest(self, tag: ImageReference, credentials: RegistryCredentials) -> str:
+        """Act like `resolve_digest`, but never fall back to GET, which counts toward pull limits."""
+
+        async def peek(origin: ImagePullSource) -> str:
+            repository = await origin.repository()
+            repository.retries_requests = False
+            if head := await repository.head_manifest(tag.tag):
+                return head.digest
+            raise PullDenied(
+                "the registry lacks the tag, requires other credentials, or does not support HEAD requests"
+            )
+
+        return await self._query(tag, credentials, peek, is_optional=False)
 
     async def check_reference(
         self,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from common.errors import InvalidArgument, Unauthorized, Unavailable, Unsupported
 from common.settings import DaemonSettings
 from worker.host.registry_errors import RegistryError, TokenDenied
@@ -17,6 +19,8 @@ from worker.images.distribution.transport import (
 )
 
 _DENIED_STATUSES = (401, 403)
+# Seconds for each of a registry's HTTPS and HTTP endpoints. A manager must wait longer than both (manager/local_daemon.py).
+ENDPOINT_TIMEOUT = 20.0
 
 
 async def verify_registry_login(credentials: RegistryCredentials, settings: DaemonSettings) -> str:
@@ -33,7 +37,8 @@ async def verify_registry_login(credentials: RegistryCredentials, settings: Daem
     async with transport.keep_open():
         for endpoint in registry_endpoints(registry, settings, push=True):
             try:
-                return await _log_in(RegistryEndpointClient(transport, endpoint), credentials)
+                async with asyncio.timeout(ENDPOINT_TIMEOUT):
+                    return await _log_in(RegistryEndpointClient(transport, endpoint), credentials)
             except NETWORK_ERRORS as error:
                 failure = error
             except RegistryError as rejection:

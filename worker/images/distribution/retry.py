@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from email.utils import parsedate_to_datetime
+
+from common.net.retry_after import parse_retry_after
 
 MAX_ATTEMPTS = 6
 MAX_RETRY_AFTER = 120.0  # seconds; a longer Retry-After fails the request
@@ -18,14 +19,4 @@ def is_transient_http_status(status: int) -> bool:
 def retry_delay(attempt: int, retry_after: str = "", *, now: datetime | None = None, jitter: float = 0.5) -> float:
     """Return the seconds to wait after failure number `attempt` (from 0), honoring Retry-After. `jitter` is from 0 to 1."""
     delay = min(_INITIAL_DELAY * (1 << attempt), _MAX_DELAY) * (0.75 + jitter / 2)
-    return max(delay, _parse_retry_after(retry_after, now or datetime.now(UTC)))
-
-
-def _parse_retry_after(header: str, now: datetime) -> float:
-    if header.strip().isdecimal():
-        return float(header)
-    try:
-        moment = parsedate_to_datetime(header)
-    except (TypeError, ValueError, IndexError):
-        return 0.0
-    return max(0.0, moment.timestamp() - now.timestamp()) if moment.tzinfo else 0.0
+    return max(delay, parse_retry_after(retry_after, now or datetime.now(UTC)))

@@ -20,6 +20,8 @@ SCOPE_HEADER = "Shoal-Scope"  # the repository that the blob must belong to
 STATE_COMPLETE, STATE_DOWNLOADING = "whole", "arriving"  # values of the Shoal-State header
 RESPONSE_TIMEOUT = 10.0  # seconds until the response must start
 STALL_TIMEOUT = 3.0  # seconds without data before checking the peer's progress
+# If a node changes its source while a request to it is in flight, both can wait for each other.
+MAX_STALLS = 10  # in a row
 
 
 @asynccontextmanager
@@ -53,21 +55,26 @@ async def query_blob_progress(
 async def _read_chunks(
     peers: PeerClient, response: aiohttp.ClientResponse, source: BlobSourceReply, digest: str, position: int, scope: str
 ) -> AsyncIterator[bytes]:
-    """Yield the body. A stall is tolerated while the peer itself is waiting for data; otherwise raise TimeoutError or Unavailable."""
-    body, behind = BatchedBodyReader(response), False
+    """Yield the body. Raises TimeoutError or Unavailable if it stalls, but later if the peer itself is waiting for data."""
+    body = BatchedBodyReader(response)
+    behind = False
+    stalls = 0
     while True:
         try:
             async with asyncio.timeout(STALL_TIMEOUT):
                 chunk = await anext(body, b"")
         except TimeoutError:
             done, _ = await query_blob_progress(peers, source, digest, scope)
-            if behind and done > position:
+            stalls += 1
+            if stalls >= MAX_STALLS or (behind and done > position):
                 raise
             behind = done > position
             continue
         if not chunk:
             return
-        position, behind = position + len(chunk), False
+        position += len(chunk)
+        behind = False
+        stalls = 0
         yield chunk
 
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import binascii
 import ctypes
 import ctypes.util
 import hashlib
@@ -15,10 +14,12 @@ import os
 import time
 from functools import cache
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 from aiohttp import web
 
 from common.api import http
+from common.api.anonymous_budget import source_of_address
 from common.auth.caller import ADMIN, DEPLOY, VIEW, Caller
 from common.compose.names import is_stack_repository
 from common.errors import Unauthorized, Unavailable
@@ -45,6 +46,8 @@ class RegistryAuthenticator:
         self._hashes: dict[str, str] = {}
         self._auth_cache: dict[bytes, float] = {}  # hash of a valid header → expiry time
         self._salt = os.urandom(16)
+        self._hash_lock = asyncio.Lock()
+        self._source_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     @web.middleware
     async def authenticate(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
@@ -53,7 +56,7 @@ class RegistryAuthenticator:
         name, password = _parse_basic_auth(header) or ("", "")
         if self._users is not None and is_user_token(password):
             return await self._serve_user(self._users, name, password, request, handler)
-        if not await self._is_valid_header(header):
+        if not await self._is_valid_header(request, header):
             raise _unauthorized_error("authentication required: run `docker login`")
         request[CALLER_KEY] = Caller(name, address=request.remote or "")
         return await handler(request)
@@ -71,14 +74,24 @@ class RegistryAuthenticator:
         with users.track_connection(auth, request):
             return await handler(request)
 
-    async def _is_valid_header(self, header: str) -> bool:
+    async def _is_valid_header(self, request: web.Request, header: str) -> bool:
+        """Hashes take turns by source, one at a time, so that wrong passwords cannot occupy the daemon's threads."""
         self._reload_if_changed()
-        key = hashlib.blake2b(header.encode(), key=self._salt).digest()
-        if self._auth_cache.get(key, 0.0) > time.monotonic():
+        key = hashlib.blake2b(header.encode(errors="surrogateescape"), key=self._salt).digest()
+        if self._is_cached(key):
             return True
         credentials = _parse_basic_auth(header)
         if credentials is None:
             return False
+
+        source_lock = self._source_locks.setdefault(source_of_address(http.client_address(request)), asyncio.Lock())
+        async with http.interrupt_on_disconnect(request), source_lock, self._hash_lock:
+            return self._is_cached(key) or await self._check_password(key, credentials)
+
+    def _is_cached(self, key: bytes) -> bool:
+        return self._auth_cache.get(key, 0.0) > time.monotonic()
+
+    async def _check_password(self, key: bytes, credentials: tuple[str, str]) -> bool:
         name, password = credentials
         hashed = self._hashes.get(name, _UNKNOWN_USER_HASH)
         if (
@@ -114,7 +127,7 @@ def _parse_basic_auth(header: str) -> tuple[str, str] | None:
     kind, _, text = header.partition(" ")
     try:
         name, colon, password = base64.b64decode(text, validate=True).decode().partition(":")
-    except (binascii.Error, UnicodeDecodeError):
+    except ValueError:
         return None
     return (name, password) if kind.lower() == "basic" and colon else None
 

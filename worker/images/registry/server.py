@@ -41,7 +41,7 @@ def create_registry_app(
     """Build the application for a TCP address. Without `auth` it serves only local clients."""
     if auth is None:
         return _create_app(routes, observers, [origin_checks.loopback_only_middleware, deny_project_files])
-    return _create_app(routes, observers, [auth.authenticate, unauthenticated.exempt_from_auth_timeout])
+    return _create_app(routes, observers, [auth.authenticate, unauthenticated.admit_request])
 
 
 def _create_app(

@@ -205,6 +205,8 @@ def _read_xattrs(file: int) -> dict[str, bytes]:
         names = os.listxattr(file)
     except OSError:
         return {}
+    if not names:
+        return {}
     return {
         name: value
         for name in sorted(names)

@@ -6,7 +6,9 @@ light.
 
 from __future__ import annotations
 
+import struct
 from typing import NamedTuple
+from zlib import adler32
 
 from common.fs import sparse_files
 
@@ -15,6 +17,8 @@ FILE, HARD_LINK, SYMLINK, CHAR_DEVICE, BLOCK_DEVICE, DIRECTORY, FIFO = b"0", b"1
 PAX = b"x"
 PAX_XATTR_PREFIX = "SCHILY.xattr."
 
+# name, the numeric fields up to the checksum, type, link, magic and version, device numbers
+_USTAR_HEADER = struct.Struct("100s56sc100s72s16s167x")
 _MAX_ID = 0o7777777
 _MAX_SIZE = 0o77777777777
 
@@ -55,18 +59,18 @@ def encode_tar_header(entry: TarEntry) -> bytes:
 def _encode_with_pax(entry: TarEntry, records: dict[bytes, bytes]) -> bytes:
     name = _encode(entry.name)
     link = _encode(entry.link)
-    records |= {PAX_XATTR_PREFIX.encode() + key.encode(): value for key, value in entry.xattrs.items()}
+    for attribute, content in entry.xattrs.items():
+        records[(PAX_XATTR_PREFIX + attribute).encode()] = content
     if len(name) > 100 or not name.isascii():
         records[b"path"] = name
     if len(link) > 100 or not link.isascii():
         records[b"linkpath"] = link
-    for key, value, limit in (
-        ("uid", entry.uid, _MAX_ID),
-        ("gid", entry.gid, _MAX_ID),
-        ("size", entry.size if entry.segments is None else 0, _MAX_SIZE),
-    ):
-        if value > limit:
-            records[key.encode()] = str(value).encode()
+    if entry.uid > _MAX_ID:
+        records[b"uid"] = b"%d" % entry.uid
+    if entry.gid > _MAX_ID:
+        records[b"gid"] = b"%d" % entry.gid
+    if entry.size > _MAX_SIZE and entry.segments is None:
+        records[b"size"] = b"%d" % entry.size
     if not records:
         return _ustar_block(entry, entry.type, name, link, entry.size)
     data = b"".join(_pax_record(key, value) for key, value in records.items())
@@ -87,23 +91,21 @@ def _encode(text: str) -> bytes:
 
 
 def _ustar_block(entry: TarEntry, kind: bytes, name: bytes, link: bytes, size: int) -> bytes:
-    block = b"".join(
-        (
-            name[:100].ljust(100, b"\0"),
-            b"%07o\0" % (entry.mode & 0o7777),
-            b"%07o\0" % min(entry.uid, _MAX_ID),
-            b"%07o\0" % min(entry.gid, _MAX_ID),
-            _encode_size(size, binary=entry.segments is not None),
-            b"%011o\0" % min(max(int(entry.mtime), 0), _MAX_SIZE),
-            b" " * 8,
-            kind,
-            link[:100].ljust(100, b"\0"),
-            b"ustar\x0000".ljust(72, b"\0"),
-            b"%07o\0" % entry.major,
-            b"%07o\0" % entry.minor,
-        )
-    ).ljust(BLOCK_SIZE, b"\0")
-    return block[:148] + b"%06o\0 " % sum(block) + block[156:]
+    numbers = b"%07o\0%07o\0%07o\0%b%011o\0        " % (
+        entry.mode & 0o7777,
+        min(entry.uid, _MAX_ID),
+        min(entry.gid, _MAX_ID),
+        _encode_size(size, binary=entry.segments is not None),
+        min(max(int(entry.mtime), 0), _MAX_SIZE),
+    )
+    device = b"%07o\0%07o\0" % (entry.major, entry.minor)
+    block = _USTAR_HEADER.pack(name, numbers, kind, link, b"ustar\x0000", device)
+    return block[:148] + b"%06o\0 " % sum_block(block) + block[156:]
+
+
+def sum_block(block: bytes) -> int:
+    """Return `sum(block)`, several times faster. Adler-32's low half is a sum modulo 65521, which 256 bytes cannot reach."""
+    return (adler32(block[:256], 0) & 0xFFFF) + (adler32(block[256:], 0) & 0xFFFF)
 
 
 def _encode_size(size: int, *, binary: bool) -> bytes:

@@ -24,11 +24,13 @@ from worker.images.tar.tarformat import (
     PAX_XATTR_PREFIX,
     SYMLINK,
     TarEntry,
+    sum_block,
 )
 
 _CONTIGUOUS, _OLD_FILE, _SPARSE = b"7", b"\0", b"S"
 _GLOBAL_PAX, _LONG_NAME, _LONG_LINK = b"g", b"L", b"K"
 _SUPPORTED_TYPES = frozenset((FILE, HARD_LINK, SYMLINK, CHAR_DEVICE, BLOCK_DEVICE, DIRECTORY, FIFO))
+_END_BLOCK = bytes(BLOCK_SIZE)
 _MAX_EXTENDED_BYTES = 1 << 20  # per extended header
 _MAX_PATH = 4095  # bytes: PATH_MAX without the terminating NUL
 _MAX_ID = (1 << 32) - 2
@@ -92,10 +94,10 @@ def read_tar_entries(source: TarByteReader) -> Iterator[tuple[TarEntry, DataRead
     global_records: dict[bytes, bytes] = {}
     records: dict[bytes, bytes] = {}
     while header := _next_header(source):
-        kind, size = header[156:157], _parse_number(header[124:136])
+        kind = header[156:157]
         if kind in (PAX, _GLOBAL_PAX, _LONG_NAME, _LONG_LINK):
             target = global_records if kind == _GLOBAL_PAX else records
-            target.update(_read_extended_header(source, kind, size))
+            target.update(_read_extended_header(source, kind, _parse_number(header[124:136])))
             continue
         entry = _parse_entry(header, {**global_records, **records})
         unread = _EntryData(source, entry.size)
@@ -135,8 +137,9 @@ class _EntryData:
         return self._sparse.expand(self._read_stored) if self._sparse else self._read_stored(self._remaining)
 
     def skip(self) -> None:
-        for _ in self._read_stored(self._remaining):
-            pass
+        if self._remaining:
+            for _ in self._read_stored(self._remaining):
+                pass
         self._source.read(self._padding)
 
     def _read_stored(self, size: int) -> Iterator[memoryview]:
@@ -151,18 +154,20 @@ class _EntryData:
 
 
 def _may_be_sparse(header: bytes, records: dict[bytes, bytes]) -> bool:
-    return header[156:157] == _SPARSE or any(key.startswith(b"GNU.sparse.") for key in records)
+    if header[156:157] == _SPARSE:
+        return True
+    return bool(records) and any(key.startswith(b"GNU.sparse.") for key in records)
 
 
 def _next_header(source: TarByteReader) -> bytes:
     """Return the next header block, or b"" at the end of the archive."""
     header = source.read(BLOCK_SIZE)
-    if not header or header.count(0) == BLOCK_SIZE:
+    if not header or header == _END_BLOCK:
         return b""
     if len(header) < BLOCK_SIZE:
         raise InvalidArgument("invalid archive: truncated in the middle of a header")
-    total = sum(header) - sum(header[148:156]) + 8 * 32
-    if total != _parse_number(header[148:156]):
+    checksum = header[148:156]
+    if sum_block(header) - sum(checksum) + 8 * 32 != _parse_number(checksum):
         raise InvalidArgument("invalid tar header: checksum mismatch")
     return header
 
@@ -172,7 +177,7 @@ def _parse_number(text: bytes) -> int:
     if text[0] & 0x80:
         value = int.from_bytes(text, "big", signed=True)
         return value if text[0] == 0xFF else value + (1 << (8 * len(text) - 1))
-    digits = text.strip(b" \0").split(b"\0")[0]
+    digits = text.strip(b" \0").partition(b"\0")[0]
     try:
         return int(digits, 8) if digits else 0
     except ValueError:
@@ -223,7 +228,7 @@ def _parse_entry(header: bytes, records: dict[bytes, bytes]) -> TarEntry:
         gid=_parse_bounded_field(records, b"gid", header[116:124], _MAX_ID),
         mtime=_parse_mtime(records, header[136:148]),
         size=_parse_bounded_field(records, b"size", header[124:136], _MAX_SIZE) if kind == FILE else 0,
-        link=_decode_name(records.get(b"linkpath") or header[157:257].split(b"\0")[0]),
+        link=_decode_name(records.get(b"linkpath") or header[157:257].partition(b"\0")[0]),
         major=_parse_bounded_field({}, b"device", header[329:337], _MAX_DEVICE) if device else 0,
         minor=_parse_bounded_field({}, b"device", header[337:345], _MAX_DEVICE) if device else 0,
         xattrs=_parse_xattrs(records) if records else {},
@@ -231,8 +236,8 @@ def _parse_entry(header: bytes, records: dict[bytes, bytes]) -> TarEntry:
 
 
 def _header_name(header: bytes) -> bytes:
-    name = header[0:100].split(b"\0")[0]
-    prefix = header[345:500].split(b"\0")[0] if header[257:263] == b"ustar\0" else b""
+    name = header[0:100].partition(b"\0")[0]
+    prefix = header[345:500].partition(b"\0")[0] if header[257:263] == b"ustar\0" else b""
     return prefix + b"/" + name if prefix else name
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -35,6 +35,7 @@ from worker.network.sandbox.sandboxes import NetworkSandboxes
 from worker.network.wireguard.tunnel import WireGuardTunnel
 
 POLL_INTERVAL = 4.0  # seconds
+SYSCTL_FILE_POLL_INTERVAL = 30.0  # seconds; a file can make the node a router, which lifts the filter
 _MIN_UPLINK_CHECK_INTERVAL = 0.25  # seconds; every container start changes an interface
 
 log = structlog.get_logger()
@@ -84,7 +85,9 @@ class HostNetworkWatcher:
             while True:
                 await self.forwarding.follow_uplinks()
                 await asyncio.sleep(_MIN_UPLINK_CHECK_INTERVAL)
-                await monitor.wait()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(SYSCTL_FILE_POLL_INTERVAL):
+                        await monitor.wait()
 
     async def check(self) -> None:
         await self._host_dns.check()

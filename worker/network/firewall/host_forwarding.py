@@ -1,4 +1,7 @@
-"""Records for which IP versions Shoal has turned forwarding on, and then keeps a development node from routing for its uplinks.
+"""Records for which IP versions Shoal has turned forwarding on, and then keeps the node from routing for its uplinks.
+
+The filter applies to development nodes and to those that have recorded that choice (closed_forwarding.py). It spares an IP version
+whose forwarding the host's sysctl files turn on.
 
 The record is in the state directory, and counts only for the boot that wrote it. It is written, and the filter applied, before the
 sysctl changes. The filter is part of the host's table, so it outlives the daemon.
@@ -7,8 +10,6 @@ sysctl changes. The filter is part of the host's table, so it outlives the daemo
 from __future__ import annotations
 
 import asyncio
-import re
-from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -18,14 +19,14 @@ import structlog
 
 from common.fs.durable import write_file_atomically
 from common.settings import DaemonSettings
+from worker.network.firewall.closed_forwarding import IP_VERSIONS, read_closed_forwarding, record_turned_on
+from worker.network.firewall.declared_forwarding import list_declared_versions
 from worker.network.firewall.firewall import Firewall
 from worker.network.firewall.uplinks import Uplink, UplinkFilter, read_uplinks
 from worker.network.kernel import links, nft
 from worker.network.kernel.namespaces import NetnsThreadPool
 
 _BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
-_SYSCTL_FILES = ("etc/sysctl.conf", "etc/sysctl.d/*.conf", "run/sysctl.d/*.conf", "usr/lib/sysctl.d/*.conf")
-_SYSCTL_PATTERNS = {4: "net.ipv4.(ip_forward|conf.all.forwarding)", 6: "net.ipv6.conf.all.forwarding"}
 
 log = structlog.get_logger()
 
@@ -44,15 +45,18 @@ class HostForwarding:
         self._threads = threads
         self._lock = asyncio.Lock()
         self._uplinks: frozenset[Uplink] = frozenset()
-        self.versions: frozenset[int] = frozenset()  # that Shoal has turned on
+        self._closed: frozenset[int] = frozenset()
+        self._filtered: frozenset[int] = frozenset()  # unless a sysctl file turns them on
+        self.versions: frozenset[int] = frozenset()  # that Shoal has turned on since the boot
 
     @property
     def filters_uplinks(self) -> bool:
-        return self._settings.dev
+        return bool(self._closed)
 
     async def load(self) -> None:
         self.versions = await self._threads.run(partial(read_claimed_versions, self._settings))
-        await self._save()
+        self._closed = await asyncio.to_thread(list_closed_versions, self._settings)
+        await asyncio.to_thread(self._record_versions)
         self._firewall.uplink_filter = await self._build_filter()
 
     async def claim(self, *, ipv6: bool = False) -> None:
@@ -61,7 +65,7 @@ class HostForwarding:
         async with self._lock:
             if added := needed - self.versions - links.list_forwarded_versions():
                 self.versions |= added
-                await self._save()
+                await asyncio.to_thread(self._record_versions)
                 await self._apply_filter()
 
     async def follow_uplinks(self) -> None:
@@ -76,17 +80,28 @@ class HostForwarding:
             log.warning("failed to update the filter for the uplinks", error=error.message)
 
     async def _build_filter(self) -> UplinkFilter:
-        if not (self.filters_uplinks and self.versions):
+        versions = self._filtered - await asyncio.to_thread(list_declared_versions)
+        if not versions:
             return UplinkFilter()
         self._uplinks = await self._threads.run(partial(read_uplinks, self._uplinks))
-        return UplinkFilter(self.versions, self._uplinks)
+        return UplinkFilter(versions, self._uplinks)
 
-    async def _save(self) -> None:
+    def _record_versions(self) -> None:
+        """Save the claimed versions, and derive the filtered ones. This blocks."""
+        turned_on = self.versions | read_closed_forwarding(self._settings.root).turned_on
+        self._filtered = turned_on & self._closed
+
         record = msgspec.json.encode(_ForwardingRecord(_BOOT_ID_FILE.read_text(), sorted(self.versions)))
         try:
-            await asyncio.to_thread(write_file_atomically, _record_file(self._settings), record, durable=False)
+            write_file_atomically(_record_file(self._settings), record, durable=False)
+            record_turned_on(self._settings.root, self.versions)
         except OSError as error:  # a full disk must not cut the containers off
             log.warning("failed to record that forwarding is turned on", error=str(error))
+
+
+def list_closed_versions(settings: DaemonSettings) -> frozenset[int]:
+    """Return the IP versions that are filtered once Shoal has turned their forwarding on. This blocks."""
+    return IP_VERSIONS if settings.dev else read_closed_forwarding(settings.root).closed
 
 
 def _record_file(settings: DaemonSettings) -> Path:
@@ -106,20 +121,3 @@ def read_claimed_versions(settings: DaemonSettings) -> frozenset[int]:
     if settings.nft_table not in nft.apply_nft_script("list tables inet").split():
         return frozenset()
     return frozenset(links.list_forwarded_versions() - list_declared_versions())
-
-
-def list_declared_versions(host: Path = Path("/")) -> set[int]:
-    """Return the IP versions whose forwarding the host's sysctl files turn on."""
-    text = "\n".join(_read_sysctl_files(host))
-    return {
-        version
-        for version, name in _SYSCTL_PATTERNS.items()
-        if re.search(rf"^\s*-?{name}\s*=\s*1\s*$", text, re.MULTILINE)
-    }
-
-
-def _read_sysctl_files(host: Path) -> Iterator[str]:
-    for pattern in _SYSCTL_FILES:
-        for file in host.glob(pattern):
-            with suppress(OSError):
-                yield file.read_text(errors="replace")

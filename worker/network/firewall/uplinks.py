@@ -5,11 +5,15 @@ An interface is an uplink if it has one of these routes, in any table:
 1. A default route, or one of the short prefixes with which a VPN overrides it, such as 0.0.0.0/1.
 2. A route to a single address through a gateway. A VPN that replaces the default route keeps such a route to its server. On a bridge,
    that route usually leads to a virtual machine instead, so it counts only if the bridge already was an uplink.
+
+If the host has no such route, as in an isolated network or early in a boot, every Ethernet interface with a route counts instead.
 """
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from typing import NamedTuple
 
 from common.host.firewall.config import BRIDGE_GROUP
@@ -18,6 +22,7 @@ from worker.network.kernel import rtnl
 from worker.network.kernel.netlink import NetlinkSocket
 
 UPLINK_CHAIN = "from_uplink"
+_INNER_KINDS = ("bridge", "tun", "wireguard")  # these usually lead to virtual machines or to a VPN
 
 
 class Uplink(NamedTuple):
@@ -33,25 +38,35 @@ class UplinkFilter(NamedTuple):
 
 
 def read_uplinks(previous: Collection[Uplink] = ()) -> frozenset[Uplink]:
-    """Return the current uplinks. This blocks."""
+    """Return the current uplinks. This blocks. It does not list all interfaces, because each container has some."""
     with NetlinkSocket() as sock:
-        return select_uplinks([*rtnl.list_next_hops(sock)], [*rtnl.list_links(sock)], previous)
+        hops = [*rtnl.list_next_hops(sock)]
+        with_default_route = {hop.index for hop in hops if hop.prefix_length < MIN_SUBNET_PREFIX_LENGTH}
+        with_host_route = {hop.index for hop in hops if hop.is_host_route and hop.has_gateway}
+        former = {uplink.name for uplink in previous}
+
+        links = _read_foreign_links(sock, with_default_route)
+        links += [link for link in _read_foreign_links(sock, with_host_route) if _may_carry_vpn(link, former)]
+        if not links:
+            links = [link for link in _read_foreign_links(sock, {hop.index for hop in hops}) if _is_ethernet(link)]
+    return frozenset(Uplink(link.name, link.mac if link.kind == "bridge" else "") for link in links)
 
 
-def select_uplinks(
-    hops: Collection[rtnl.NextHop], links: Iterable[rtnl.NetworkLink], previous: Collection[Uplink]
-) -> frozenset[Uplink]:
-    with_default_route = {hop.index for hop in hops if hop.prefix_length < MIN_SUBNET_PREFIX_LENGTH}
-    with_host_route = {hop.index for hop in hops if hop.is_host_route and hop.has_gateway}
-    former = {uplink.name for uplink in previous}
+def _read_foreign_links(sock: NetlinkSocket, indexes: Iterable[int]) -> list[rtnl.NetworkLink]:
+    """Return the interfaces that still exist, without Shoal's bridges."""
+    links = []
+    for index in indexes:
+        with suppress(OSError):
+            links.append(rtnl.get_link(sock, socket.if_indextoname(index)))
+    return [link for link in links if link and link.group != BRIDGE_GROUP]
 
-    uplinks = set()
-    for link in links:
-        is_bridge = link.kind == "bridge"
-        carries_vpn = link.index in with_host_route and (not is_bridge or link.name in former)
-        if link.group != BRIDGE_GROUP and (link.index in with_default_route or carries_vpn):
-            uplinks.add(Uplink(link.name, link.mac if is_bridge else ""))
-    return frozenset(uplinks)
+
+def _may_carry_vpn(link: rtnl.NetworkLink, former_uplinks: Collection[str]) -> bool:
+    return link.kind != "bridge" or link.name in former_uplinks
+
+
+def _is_ethernet(link: rtnl.NetworkLink) -> bool:
+    return link.name != "lo" and not link.master and link.kind not in _INNER_KINDS
 
 
 def has_network_behind_uplinks() -> bool:

@@ -44,6 +44,7 @@ DumpFilter = tuple[int, bytes]  # address family and filter attributes
 PortTargets = Mapping[tuple[str, int], Collection[str]]  # (host address or "" for any, UDP port) → targets
 _UNFILTERED: Sequence[DumpFilter] = ((socket.AF_UNSPEC, b""),)
 _COUNT_PATH = Path("/proc/sys/net/netfilter/nf_conntrack_count")
+_LIMIT_PATH = Path("/proc/sys/net/netfilter/nf_conntrack_max")
 
 
 class TcpEnds(NamedTuple):
@@ -252,3 +253,11 @@ def _has_seen_reply(flow: Flow) -> bool:
 
 def _pack_address(address: str) -> bytes:
     return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
+
+
+def read_conntrack_limit() -> int | None:
+    """Return the most entries that the table can have, or None if it has no limit or the kernel tracks no connections."""
+    try:
+        return int(_LIMIT_PATH.read_text()) or None
+    except OSError:
+        return None

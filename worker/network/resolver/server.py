@@ -22,7 +22,8 @@ from worker.network.resolver.wire import DnsQuery, MalformedDnsQuery, Record
 
 TTL = 2  # seconds; short, because containers and tasks change often
 UDP_BATCH_SIZE = 64  # datagrams read from one sandbox before serving others
-MAX_FORWARDED_QUERIES = 128  # per sandbox; further queries get SERVFAIL
+MAX_FORWARDED_QUERIES = 1024  # per sandbox, as in Docker
+MAX_NODE_FORWARDED_QUERIES = 8192  # of all sandboxes; each takes a descriptor and a source port
 MAX_TCP_CONNECTIONS = 32  # per sandbox
 MAX_RECORDS = 1000  # per response; this many fit in a TCP message
 VIP_SETUP_TIMEOUT = 2.0  # seconds to wait for the daemon to program a VIP; musl repeats a query after 2.5
@@ -78,6 +79,7 @@ class DnsServer:
         self._loop, self._names, self._request_vips = loop, names, request_vips
         self._vip_waiters: dict[str, list[tuple[list[str], Callable[[], None]]]] = {}  # by sandbox: VIPs, callback
         self.clients: dict[str, SandboxDnsClient] = {}
+        self._free_forwards = min(MAX_NODE_FORWARDED_QUERIES, os.sysconf("SC_OPEN_MAX") // 2)
 
     def add_sandbox(self, client: SandboxDnsClient) -> None:
         self.remove_sandbox(client.id)
@@ -90,6 +92,7 @@ class DnsServer:
         if (client := self.clients.pop(id, None)) is not None:
             self._loop.unwatch(client.udp.fileno())
             self._loop.unwatch(client.tcp.fileno())
+            self._free_forwards += len(client.forwards)
             client.close()
 
     def mark_vips_reachable(self, id: str, vips: Sequence[str]) -> None:
@@ -112,7 +115,7 @@ class DnsServer:
     # -- queries
 
     def handle_query(self, client: SandboxDnsClient, data: bytes, reply: Reply, *, udp: bool) -> None:
-        """Handle a query and call `reply`, now or later. An empty reply means that no response is sent."""
+        """Handle a query and call `reply`, now or later, unless the query is dropped. An empty reply means that no response is sent."""
         try:
             query = wire.parse_dns_query(data)
         except MalformedDnsQuery as error:
@@ -195,16 +198,21 @@ class DnsServer:
             stop_waiting()
 
     def _forward(self, client: SandboxDnsClient, query: DnsQuery, data: bytes, reply: Reply, *, udp: bool) -> None:
-        if len(client.forwards) >= MAX_FORWARDED_QUERIES:
-            reply(wire.build_dns_response(query, [], ttl=0, rcode=wire.SERVFAIL, udp=udp))
+        """Forward a query, or drop it: a client repeats an unanswered query later, but spends its retries on errors immediately.
+
+        No sandbox gets more forwards than remain free, so busy sandboxes always leave some to the others.
+        """
+        if len(client.forwards) >= min(MAX_FORWARDED_QUERIES, self._free_forwards):
             return
 
         def on_done(response: bytes | None) -> None:
-            client.forwards.discard(forward)
+            client.forwards.remove(forward)
+            self._free_forwards += 1
             reply(response or wire.build_dns_response(query, [], ttl=0, rcode=wire.SERVFAIL, udp=udp))
 
         forward = ForwardedDnsQuery(self._loop, client.upstreams, data, on_done, udp=udp)
         client.forwards.add(forward)
+        self._free_forwards -= 1
         forward.start()
 
     # -- sockets

@@ -16,12 +16,14 @@ from contextlib import suppress
 import msgspec
 import structlog
 
+from common.api.anonymous_budget import AnonymousConnections, running_loop_budget, source_of_transport
 from worker.network.firewall.ports import WILDCARD_ADDRESSES
 from worker.network.services.service_ports import HealthPortStatus
 
-MAX_CONNECTIONS_PER_PORT = 100
+MAX_CONNECTIONS = 500  # of all ports
 REQUEST_TIMEOUT = 5.0  # seconds
 MAX_REQUEST_SIZE = 8192  # bytes
+_REQUEST_COST = 0.0005  # seconds of the anonymous budget
 
 log = structlog.get_logger()
 
@@ -30,7 +32,7 @@ class HealthPortServer:
     def __init__(self) -> None:
         self._health: dict[int, HealthPortStatus] = {}
         self._servers: dict[int, list[asyncio.Server]] = {}
-        self._connection_count = 0
+        self._connections = AnonymousConnections(MAX_CONNECTIONS)
 
     async def set_ports(self, desired: Mapping[int, HealthPortStatus]) -> None:
         """Listen on exactly these ports. A port that another process occupies is retried on every call."""
@@ -63,17 +65,18 @@ class HealthPortServer:
             self._servers[port] = servers
 
     async def _serve(self, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._connection_count += 1
+        source = source_of_transport(writer.transport)
+        self._connections.add(source, writer.transport.abort)
         try:
-            if self._connection_count <= MAX_CONNECTIONS_PER_PORT * len(self._servers):
-                async with asyncio.timeout(REQUEST_TIMEOUT):
-                    head = await reader.readuntil(b"\r\n\r\n")
-                    writer.write(build_health_response(head, self._health.get(port)))
-                    await writer.drain()
+            async with asyncio.timeout(REQUEST_TIMEOUT):
+                head = await reader.readuntil(b"\r\n\r\n")
+                await running_loop_budget().wait_for_turn(source, _REQUEST_COST)
+                writer.write(build_health_response(head, self._health.get(port)))
+                await writer.drain()
         except (TimeoutError, OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             pass
         finally:
-            self._connection_count -= 1
+            self._connections.discard(source, writer.transport.abort)
             writer.close()
             with suppress(OSError, TimeoutError):
                 async with asyncio.timeout(REQUEST_TIMEOUT):

@@ -20,6 +20,7 @@ from worker.network.wireguard.config import WireGuardChanges, WireGuardConfig, d
 from worker.network.wireguard.keys import TUNNEL_PREFIX
 
 _KERNEL, _TUN = "wireguard", "tun"
+_IPV6_SYSCTLS = Path("/proc/sys/net/ipv6")
 
 
 class WireGuardDeviceSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -101,9 +102,40 @@ def mtu_for_underlay(underlay: int, version: int) -> int:
     return max(underlay - (60 if version == 4 else 80), MIN_IPV6_MTU)
 
 
+def find_wireguard_error(name: str, port: int) -> str:
+    """Return why the device could not be created, with the fix, or "". This creates nothing."""
+    with NetlinkSocket() as sock:
+        if rtnl.get_link(sock, name):  # it remains after `swarm leave` until the tasks have stopped
+            return ""
+    try:
+        _check_ipv6()
+        if not _has_kernel_wireguard():
+            userspace.check_available()
+        _check_port(port)
+    except (Unsupported, Conflict) as error:
+        return error.message
+    return ""
+
+
+def _has_kernel_wireguard() -> bool:
+    """The request makes the kernel load the module."""
+    with NetlinkSocket(genetlink.NETLINK_GENERIC) as sock:
+        try:
+            genetlink.wireguard_netlink_family_id(sock)
+        except FileNotFoundError:
+            return False
+    return True
+
+
+def _check_ipv6() -> None:
+    if not _IPV6_SYSCTLS.exists():
+        raise Unsupported(
+            "encrypted networks require IPv6, which is not enabled in this node's kernel: boot it without ipv6.disable=1"
+        )
+
+
 def _create_link(sock: NetlinkSocket, name: str) -> NetworkLink:
-    if not Path("/proc/sys/net/ipv6").exists():
-        raise Unsupported("encrypted networks require IPv6, which is not enabled in this node's kernel")
+    _check_ipv6()
     try:
         sock.send(rtnl.new_link(name, _KERNEL))
     except OSError as error:

@@ -40,13 +40,18 @@ _START_TIMEOUT, _STOP_TIMEOUT = 15.0, 2.0  # seconds
 _children: dict[int, subprocess.Popen[bytes]] = {}  # started by this daemon and not yet reaped
 
 
-def create_tun(interface: str) -> None:
-    """Create a persistent TUN device. Raises Unsupported if wireguard-go or /dev/net/tun is missing."""
+def check_available() -> None:
+    """Raise Unsupported if wireguard-go or /dev/net/tun is missing."""
     if shutil.which(PROGRAM) is None or not _TUN.exists():
         missing = f"{PROGRAM} (install the {PROGRAM} package)" if _TUN.exists() else f"{_TUN}"
         raise Unsupported(
             f"encrypted networks are unavailable on this node: the kernel does not support WireGuard, and {missing} is missing"
         )
+
+
+def create_tun(interface: str) -> None:
+    """Create a persistent TUN device. Raises as `check_available`."""
+    check_available()
     with ExitStack() as stack:
         tun = _open_tun(stack, interface, _IFF_NO_PI)
         fcntl.ioctl(tun, _SET_PERSISTENT, 1)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
 import msgspec
@@ -37,6 +37,7 @@ class RouteRequestCounters:
     def __init__(self, processes: HAProxyProcesses) -> None:
         self._processes = processes
         self._routes = {backend: route for route, backend in processes.read_json_table(BACKENDS_FILE).items()}
+        self._in_maintenance: set[str] = set()  # backends
         self._removed_routes: dict[str, str] = {}  # by backend, until their last requests are collected
         self._state = CounterState()
         self._collected_at = time.time()
@@ -50,7 +51,8 @@ class RouteRequestCounters:
             await self.collect()
             self._state.unreported.clear()
 
-    def set_sites(self, sites: Iterable[ProxySite]) -> None:
+    def set_sites(self, sites: Collection[ProxySite]) -> None:
+        self._in_maintenance = {site.name for site in sites if site.route.maintenance}
         routes = {site.name: site.route.host_path for site in sites}
         removed = dict(self._routes.items() - routes.items())
         self._releases.forget(removed.values())
@@ -58,17 +60,20 @@ class RouteRequestCounters:
         self._routes = routes
 
     def observe(self, record: RequestRecord) -> None:
-        """Count what the counters lack: the latency of a failed request, and every response of a replaced process."""
+        """Count what the counters lack: the latency and minute of a failed request, and every response of a replaced process."""
         route = self._routes.get(record.backend)
         is_untimed = record.has_failed or record.was_abandoned
         is_uncounted = record.is_draining and (is_untimed or record.is_response_start)
         if route is None or not (is_untimed or is_uncounted):
             return
 
+        is_unplanned = record.has_failed and not record.found_no_task and record.backend not in self._in_maintenance
+        minute = int(record.finished_at) % USAGE_INTERVAL // 60
         sample = RouteSample(
             total=int(is_uncounted),
             failed=int(is_uncounted and record.has_failed),
             latencies={latency.find_upper_bound(record.seconds): 1},
+            failures_by_minute={minute: 1} if is_unplanned else {},
         )
         self._add(record.finished_at, {route: sample})
 

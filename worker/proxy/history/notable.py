@@ -1,4 +1,4 @@
-"""Keeps the latest slow and failed requests of each route for a week, without their queries, headers, bodies or clients.
+"""Keeps the slow and failed requests of each route for a week, without their queries, headers, bodies or clients.
 
 A maintenance page is no failure, although its status is 503.
 """
@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import deque
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -16,15 +15,15 @@ import msgspec
 import structlog
 
 from common.fs.durable import ensure_private_dir, write_file_atomically
-from common.protocol.wire import USAGE_INTERVAL, NotableRequest
-from common.web.request_history import select_latest_requests
+from common.protocol.wire import USAGE_INTERVAL, NotableRequest, RequestFilter
+from common.web.notable_requests import MAX_PATH_LENGTH, is_selected, summarize_requests
 from worker.proxy.accesslog import CLIENT_CLOSED_STATUS, AccessLogNameMap
 from worker.proxy.history.latency import SLOW_REQUEST_TIME
+from worker.proxy.history.request_tally import RequestTally
 from worker.proxy.log_records import RequestRecord
 from worker.proxy.sites import ProxySite
 
-MAX_REQUESTS_PER_ROUTE = 20  # slow ones, and as many failed ones
-MAX_PATH_LENGTH = 200  # characters
+MAX_REPORTED_PATHS = 200  # for each status; more than a manager lists, so that the counts of its rows are complete
 RETENTION = 7 * 86400  # seconds
 REOPENING_TIME = 10.0  # seconds for which HAProxy may still serve the page after maintenance has ended
 
@@ -38,14 +37,14 @@ class NotableRequestLog:
         self._file = file
         self._sites: dict[str, ProxySite] = {}  # by backend
         self._reopened_at: dict[str, float] = {}  # when maintenance ended, by backend
-        self._requests: dict[tuple[str, bool], deque[NotableRequest]] = {}  # by route and whether they failed
+        self._requests = RequestTally()
         self._has_changed = False
 
     async def load(self) -> None:
         with suppress(OSError, msgspec.DecodeError):
             data = await asyncio.to_thread(self._file.read_bytes)
             for request in msgspec.json.decode(data, type=list[NotableRequest]):
-                self._add(request)
+                self._requests.add(request)
 
     def set_sites(self, sites: Iterable[ProxySite]) -> None:
         closed = {name: time.time() for name, site in self._sites.items() if site.route.maintenance}
@@ -69,13 +68,14 @@ class NotableRequestLog:
             task_id=names.tasks.get(record.task_address, ""),
             cause=cause,
         )
-        self._add(request)
+        self._requests.add(request)
         self._has_changed = True
 
-    def list_latest(self, routes: Iterable[str]) -> list[NotableRequest]:
+    def list_latest(self, routes: Iterable[str], selection: RequestFilter) -> list[NotableRequest]:
         self._drop_expired()
-        keys = ((route, has_failed) for route in routes for has_failed in (False, True))
-        return select_latest_requests(request for key in keys for request in self._requests.get(key, ()))
+        names = set(routes)
+        selected = (each for each in self._requests if each.route in names and is_selected(each, selection))
+        return summarize_requests(selected, MAX_REPORTED_PATHS)
 
     async def run(self) -> None:
         try:
@@ -93,22 +93,13 @@ class NotableRequestLog:
             return False
         return site.route.maintenance or record.finished_at < self._reopened_at.get(site.name, 0) + REOPENING_TIME
 
-    def _add(self, request: NotableRequest) -> None:
-        key = request.route, request.has_failed
-        self._requests.setdefault(key, deque(maxlen=MAX_REQUESTS_PER_ROUTE)).append(request)
-
     def _drop_expired(self) -> None:
-        oldest = time.time() - RETENTION
-        for key, requests in [*self._requests.items()]:
-            while requests and requests[0].at < oldest:
-                requests.popleft()
-                self._has_changed = True
-            if not requests:
-                del self._requests[key]
+        if self._requests.drop_before(time.time() - RETENTION):
+            self._has_changed = True
 
     def _take_snapshot(self) -> list[NotableRequest]:
         self._has_changed = False
-        return [request for requests in self._requests.values() for request in requests]
+        return [*self._requests]
 
     def _write(self, requests: list[NotableRequest]) -> None:
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Protocol
@@ -41,7 +42,12 @@ class LogDriver(Protocol):
         """Close the connection, which can be reopened. Idempotent."""
 
 
-LogDriverFactory = Callable[[LogSourceContainer, Mapping[str, str]], LogDriver]
+class ForwardingLogDriver(LogDriver, Protocol):
+    def watch_unacknowledged_stream(self) -> asyncio.Future[None] | None:
+        """Return a future that is done when the open connection ends, or None for datagrams and for acknowledged lines."""
+
+
+LogDriverFactory = Callable[[LogSourceContainer, Mapping[str, str]], ForwardingLogDriver]
 
 
 def line_text(line: LogLine) -> str:

@@ -55,6 +55,22 @@ def format_address_examples(schemes: Collection[str]) -> str:
     return " or ".join(f"{scheme}://{'/path' if scheme.startswith('unix') else 'host:port'}" for scheme in schemes)
 
 
+class _WatchedStreamProtocol(asyncio.StreamReaderProtocol):
+    """Completes `disconnected` when the connection ends, even if nothing is reading from it."""
+
+    def __init__(self, reader: asyncio.StreamReader) -> None:
+        super().__init__(reader)
+        self.disconnected: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def eof_received(self) -> bool:
+        super().eof_received()
+        return False  # closes the transport
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        self.disconnected.set_result(None)
+
+
 class LogServerConnection:
     """Sends data to a log server. If `is_datagram` is true, each `send` is a separate message."""
 
@@ -65,6 +81,7 @@ class LogServerConnection:
         self._socket: socket.socket | None = None
         self._refused: set[Any] = set()  # (family, address) pairs that refused datagrams
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self.disconnected: asyncio.Future[None] | None = None  # of the latest stream
 
     async def open(self) -> None:
         """Connect, closing any previous connection. Raises OSError."""
@@ -72,10 +89,22 @@ class LogServerConnection:
         async with asyncio.timeout(_CONNECT_TIMEOUT):
             if self.is_datagram:
                 self._socket = await self._open_datagram_socket()
-            elif self._address.scheme == "unix":
-                self._streams = await asyncio.open_unix_connection(self._address.path)
             else:
-                self._streams = await asyncio.open_connection(self._address.host, self._address.port, ssl=self._tls)
+                await self._open_stream()
+
+    async def _open_stream(self) -> None:
+        loop = asyncio.get_running_loop()
+        address = self._address
+        reader = asyncio.StreamReader()
+        protocol = _WatchedStreamProtocol(reader)
+        if address.scheme == "unix":
+            transport, _ = await loop.create_unix_connection(lambda: protocol, address.path)
+        else:
+            transport, _ = await loop.create_connection(lambda: protocol, address.host, address.port, ssl=self._tls)
+        if self._tls is None:
+            transport.set_write_buffer_limits(0)  # a sent line is in the kernel, and so survives the daemon
+        self._streams = reader, asyncio.StreamWriter(transport, protocol, reader, loop)
+        self.disconnected = protocol.disconnected
 
     async def _open_datagram_socket(self) -> socket.socket:
         loop = asyncio.get_running_loop()
@@ -96,8 +125,11 @@ class LogServerConnection:
         return sock
 
     async def send(self, data: bytes) -> None:
-        """Send `data`. Raises OSError."""
-        async with asyncio.timeout(_SEND_TIMEOUT):
+        """Send `data`. Raises OSError.
+
+        A UNIX stream has no timeout, because the kernel reports a dead server, and a full one would get the data on every retry.
+        """
+        async with asyncio.timeout(None if self._address.scheme == "unix" else _SEND_TIMEOUT):
             if self._socket is not None:
                 await self._send_datagram(self._socket, data)
             elif self._streams is not None:
@@ -133,6 +165,10 @@ class LogServerConnection:
         if self._socket is not None:
             self._socket.close()
         if self._streams is not None:
+            writer = self._streams[1]
             with suppress(RuntimeError):  # the event loop is closed
-                self._streams[1].close()
+                if self._tls is None:
+                    writer.transport.abort()  # only a failed `send` leaves data, which `close` would hold without limit
+                else:
+                    writer.close()
         self._socket = self._streams = None

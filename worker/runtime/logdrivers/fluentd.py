@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import os
 from collections.abc import Mapping, Sequence
@@ -58,6 +59,9 @@ class FluentdDriver:
         await self._connection.send(msgspec.msgpack.encode([self._tag, entries, options]))
         if chunk:
             await self._wait_for_ack(chunk)
+
+    def watch_unacknowledged_stream(self) -> asyncio.Future[None] | None:
+        return None if self._request_ack else self._connection.disconnected
 
     def close(self) -> None:
         self._connection.close()

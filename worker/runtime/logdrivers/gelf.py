@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
 import os
 import zlib
@@ -68,6 +69,9 @@ class GelfDriver:
                     await self._connection.send(chunk)
             else:
                 await self._connection.send(data + b"\0")
+
+    def watch_unacknowledged_stream(self) -> asyncio.Future[None] | None:
+        return self._connection.disconnected
 
     def close(self) -> None:
         self._connection.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import array
+import asyncio
 import errno
 import fcntl
 import os
@@ -59,6 +60,9 @@ class JournaldDriver:
                 if error.errno != errno.EMSGSIZE:
                     raise
                 self._send_as_memfd(data)
+
+    def watch_unacknowledged_stream(self) -> asyncio.Future[None] | None:
+        return None
 
     def close(self) -> None:
         self._connection.close()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
+import re
 import ssl
 import time
 from collections.abc import Mapping, Sequence
@@ -28,6 +30,11 @@ _FACILITIES = (
     *(f"local{number}" for number in range(8)),
 )  # fmt: skip
 _FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
+_STRUCTURED_DATA_ID = "attrs@32473"  # the enterprise number that RFC 5612 reserves, as Shoal has none of its own
+_MAX_PARAMETER_NAME_LENGTH = 32
+_INVALID_NAME_CHARS = re.compile(r'[^!-~]|[="\]]')
+_ESCAPED_VALUE_CHARS = re.compile(r'["\\\]]')
+_CONTROL_CHARS = re.compile(r"[\x00-\x1f]")
 
 
 class SyslogDriver:
@@ -38,6 +45,7 @@ class SyslogDriver:
         self._format = options.get("syslog-format", "")
         if self._format not in _FORMATS:
             raise InvalidArgument(f"Invalid syslog format {self._format!r}: use {', '.join(_FORMATS[1:])}")
+        self._structured_data = _format_structured_data(source.details)
         self._facility = _parse_facility(options.get("syslog-facility") or "daemon")
         address = options.get("syslog-address", "")
         self._address = parse_log_server_address(address, _SCHEMES, 514) if address else None
@@ -60,6 +68,9 @@ class SyslogDriver:
         else:
             await self._connection.send(b"".join(self._format_message(line) for line in lines))
 
+    def watch_unacknowledged_stream(self) -> asyncio.Future[None] | None:
+        return self._connection.disconnected if self._connection else None
+
     def close(self) -> None:
         if self._connection is not None:
             self._connection.close()
@@ -70,14 +81,25 @@ class SyslogDriver:
             logged_at = datetime.fromtimestamp(line.nanos / 1e9, UTC)
             stamp = logged_at.isoformat(timespec="microseconds" if self._format == "rfc5424micro" else "seconds")
             tag = source.tag.replace(" ", "_")  # fields are separated by spaces
-            head = f"<{priority}>1 {stamp} {source.hostname} {tag} {pid} {tag} - "
+            head = f"<{priority}>1 {stamp} {source.hostname} {tag} {pid} {tag} {self._structured_data} "
         else:
             stamp = time.strftime("%b %e %H:%M:%S", time.localtime(line.nanos // 1_000_000_000))
             host = f"{source.hostname} " if self._format else ""
             head = f"<{priority}>{stamp} {host}{source.tag}[{pid}]: "
-        message = f"{head}{line_text(line)}\n".encode()
+        text = line_text(line).replace("\0", "\ufffd")  # servers end a message at a NUL, as at a newline
+        message = f"{head}{text}\n".encode()
         # RFC 5425: messages over TLS are length-prefixed.
         return b"%d %s" % (len(message), message) if self._tls and self._format.startswith("rfc5424") else message
+
+
+def _format_structured_data(details: Mapping[str, str]) -> str:
+    """Format the selected labels and variables as in RFC 5424, section 6.3."""
+    parameters = []
+    for name, value in sorted(details.items()):
+        safe_name = _INVALID_NAME_CHARS.sub("_", name)[:_MAX_PARAMETER_NAME_LENGTH] or "_"
+        escaped_value = _ESCAPED_VALUE_CHARS.sub(r"\\\g<0>", _CONTROL_CHARS.sub(" ", value))
+        parameters.append(f'{safe_name}="{escaped_value}"')
+    return f"[{_STRUCTURED_DATA_ID} {' '.join(parameters)}]" if parameters else "-"
 
 
 async def _send_datagram(connection: LogServerConnection, message: bytes) -> None:

@@ -6,9 +6,11 @@ Unless the nodes mount one file system there, each has its own repository, so a 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from common.model import EPOCH
 from common.model.volume_placement import MAX_BACKUP_REPLICA_AGE
@@ -46,6 +48,16 @@ def merge_snapshots(own: Iterable[BackupSnapshot], others: Iterable[NodeBackups]
     """Return the snapshots of all nodes, oldest first."""
     by_id = {snapshot.id: snapshot for other in others for snapshot in other.snapshots or ()}
     by_id |= {snapshot.id: snapshot for snapshot in own}
+    return assign_snapshot_lineages(by_id.values())
+
+
+def merge_directories(listings: Mapping[str, Iterable[BackupSnapshot]]) -> list[BackupSnapshot]:
+    """Return the snapshots of the nodes with these IDs, oldest first, with `stored_on` set."""
+    by_id: dict[str, BackupSnapshot] = {}
+    for node_id, snapshots in listings.items():
+        for snapshot in snapshots:
+            previous = by_id.get(snapshot.id, snapshot)
+            by_id[snapshot.id] = replace(snapshot, stored_on=[*previous.stored_on, node_id])
     return assign_snapshot_lineages(by_id.values())
 
 

@@ -120,6 +120,10 @@ async def _read_first_batch(
 ) -> list[BackupFile]:
     """Return the first files of a listing, which starts with `path` itself. Raises NotFound."""
     files = await anext(batches, None)
+    if not files and "\N{REPLACEMENT CHARACTER}" in path.relative:  # which restic lists in place of an invalid byte
+        raise InvalidArgument(
+            f"cannot read {path.relative} on its own, because its name is not valid UTF-8: download its parent directory"
+        )
     if not files or files[0].path != path.relative:
         raise NotFound(
             f"no such file or directory in snapshot {snapshot.id[:8]} of volume {path.volume}: {path.relative}. "

@@ -22,6 +22,7 @@ from worker.engine.container.container import TASK_LABEL
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.peers.client import PeerClient
+from worker.storage.backups.latest import LatestBackups
 from worker.storage.backups.missed_paths import (
     carry_over_missed_paths,
     describe_incomplete_snapshot,
@@ -108,6 +109,7 @@ class BackupOperations:
         self._listings: SnapshotListings = {}
         self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
         self.targets = BackupTargetStore(self.settings.root / "backups")
+        self.latest = LatestBackups(self.settings.root / "backups/latest.json", self.volumes)
 
     async def back_up(self, name: str, ref: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
         """Back up a volume.
@@ -125,6 +127,7 @@ class BackupOperations:
                     self._set_progress(name, progress := progress.updated_from(message))
                     if result := message.get("aux"):
                         attributes = {"target": target, "snapshot": result["ID"], "size": str(result["Size"])}
+                        await self.latest.record(name, progress.since)
                         self.events.publish("volume", "backup", name, attributes)
                     yield message
         except ShoalError as error:
@@ -257,8 +260,8 @@ class BackupOperations:
         """Raise NotFound if the repository does not exist, Forbidden if the key is wrong, or Unavailable."""
         try:
             await self._restic(target).verify_access()
-        except Forbidden:
-            if has_key:
+        except Forbidden as error:
+            if has_key or error.field != "Key":  # an SSH server can also refuse the login
                 raise
             raise Forbidden(
                 f"this node has no key for the repository at {target.location}: pass --key-file", field="Key"
@@ -348,7 +351,8 @@ class BackupOperations:
         """Return the snapshot that `restore` would select. Raises its errors, and Conflict if the volume cannot be replaced."""
         if to in ("", name) and name in self.volumes.names() and self.volumes.get(name).options:
             raise Conflict(
-                f"volume {name} mounts another file system, so it cannot be replaced: restore with --to, and copy the files",
+                f"volume {name} mounts another file system, so it cannot be replaced: "
+                "restore under another name with --to, and copy the files",
                 ("volume", name),
             )
         query = self.build_query(name, at, node)

@@ -16,17 +16,24 @@ from typing import Any
 
 import msgspec
 
+from worker.images.diff import disk_usage
 from worker.storage.backups.inside import VOLUMES_ROOT
 from worker.storage.backups.restic import (
-    DELETE_FORBIDDEN_MESSAGE,
     ResticRunner,
+    refused_deletion_error,
     supports_sparse_restore,
-    translate_restic_error,
 )
 from worker.storage.backups.restic_proxy import describe_node_errors
 from worker.storage.backups.restore_space import RestoreSpaceGuard
 from worker.storage.backups.retention import select_expired_snapshots
-from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot, assign_snapshot_lineages, format_ordering_tags
+from worker.storage.backups.snapshots import (
+    EMPTY_TAG,
+    BackupSnapshot,
+    assign_snapshot_lineages,
+    format_ordering_tags,
+    format_size_tag,
+    parse_snapshot_size,
+)
 
 ProgressMessages = AsyncGenerator[dict[str, Any], None]
 SAVING_STATUS = "Saving"  # of the progress messages of an upload
@@ -93,6 +100,7 @@ class BackupRepository:
         """
         if await asyncio.to_thread(_is_empty_directory, directory):
             tags = [*tags, EMPTY_TAG]
+        tags = [*tags, format_size_tag(await asyncio.to_thread(disk_usage, directory))]
         existing = await self.list_snapshots(name)
         if parent is not None:
             options = [*options, *_format_parent_options(parent, existing)]
@@ -173,7 +181,7 @@ class BackupRepository:
             await self.restic.run("forget", *expired[start : start + FORGET_BATCH_SIZE])
         remaining = {snapshot.id for snapshot in await self.list_snapshots(name)}
         if not remaining.isdisjoint(expired):  # restic 0.18 does not report this failure
-            raise translate_restic_error(1, DELETE_FORBIDDEN_MESSAGE, self.restic.location)
+            raise refused_deletion_error(self.restic.location)
 
     async def prune(self) -> None:
         """Free the space of forgotten snapshots."""
@@ -215,6 +223,7 @@ def _parse_snapshots(output: bytes, name: str) -> list[BackupSnapshot]:
             node=entry.hostname,
             time=entry.time.astimezone(UTC),
             tags=entry.tags or [],
+            size=parse_snapshot_size(entry.tags or ()),
         )
         for entry in _decode_listing(output)
         for path in entry.paths

@@ -57,15 +57,15 @@ _REJECTED_CREDENTIALS = re.compile(
     r"access key id you provided|signature we calculated does not match|provided token has expired|Stat: Access Denied",
     re.IGNORECASE,
 )
+_SFTP_FAILURE = "unable to start the sftp session"
 _FIRST_SPARSE_VERSION = (0, 15)
-DELETE_FORBIDDEN_MESSAGE = "blob not removed, server response: 403"
+# how older and newer versions of restic report that a REST server is append-only
+_REFUSED_DELETION = re.compile(r"blob not removed, server response: 403|Remove\(<.*>\) failed: .*\(403\)")
 _KNOWN_ERRORS: Sequence[tuple[str, int, type[ShoalError], str]] = (  # stderr text, exit code, error type, message
     ("wrong password", _EXIT_WRONG_KEY, Forbidden, "wrong key for the repository at {place}: pass the correct one with --key-file"),
     ("already locked", _EXIT_LOCKED, Conflict,
      "the repository at {place} is locked by another operation: try again later. A failed node's lock expires after 30 minutes"),
     ("no space left on device", 0, NoSpace, "no space left on the disk that holds {place}: free some space, or choose another target"),
-    (DELETE_FORBIDDEN_MESSAGE, 0, Forbidden,
-        "the server at {place} does not allow deletion: remove `keep` from the backup schedule, and delete old backups on the server"),
     ("host key verification failed", 0, Unavailable,
      "SSH host key verification failed for {place}: connect to the server once with ssh as root on this node, then try again"),
     ("permission denied (", 0, Forbidden, (
@@ -262,6 +262,13 @@ async def supports_sparse_restore() -> bool:
     return version is not None and (int(version[1]), int(version[2])) >= _FIRST_SPARSE_VERSION
 
 
+def refused_deletion_error(location: str) -> Forbidden:
+    return Forbidden(
+        f"the server at {location} does not allow deletion: remove `keep` from the backup schedule, and delete old "
+        "backups on the server"
+    )
+
+
 def translate_restic_error(code: int, stderr: str, location: str) -> ShoalError:
     lines = _RETRY_NOTICE.sub("", stderr.partition("\nIs there a")[0]).splitlines()
     detail = mask_credentials(" ".join(dict.fromkeys(_ERROR_PREFIX.sub("", line) for line in lines if line.strip())))
@@ -269,11 +276,18 @@ def translate_restic_error(code: int, stderr: str, location: str) -> ShoalError:
         if code == exit_code or pattern in stderr.lower():
             field = "Key" if exit_code == _EXIT_WRONG_KEY else ""
             return kind(template.format(place=location), field=field)
+    if _REFUSED_DELETION.search(stderr):
+        return refused_deletion_error(location)
     if _REJECTED_CREDENTIALS.search(detail):  # first, because S3 reports that a revoked key "does not exist"
         return Unavailable(
             f"the server of the repository at {location} rejected the credentials: {detail.rstrip('.')}. "
             "To replace a target's credentials, run `shoal volume target update NAME --env-file FILE`",
             field="Env",
+        )
+    if _SFTP_FAILURE in detail:  # restic can exit before it has relayed the cause that ssh printed
+        return Unavailable(
+            f"the SSH connection for {location} failed: {detail.rstrip('.')}. Check that its server is running, and "
+            "that root on this node can log in with ssh without a prompt"
         )
     # restic asks whether the repository exists after every failure to open it, so only the cause tells them apart.
     if code == _EXIT_NO_REPOSITORY or (_OPEN_FAILURE.search(stderr) and _MISSING_FILE.search(detail)):

@@ -6,6 +6,7 @@
     epoch-N        the volume's epoch
     created-TIME   when the lineage started, in Unix seconds
     empty          the volume had no files
+    size-N         the total size of its files in bytes, which restic records only since version 0.17
     after-ID       this snapshot was taken after snapshot ID, whose time lay in the future
     point-ID-N     the timeline and number in the volume's history (worker/volumes/history.py)
     lacks-ID       snapshot ID has writes that the volume had lost, so this snapshot does not replace it
@@ -40,13 +41,15 @@ _ORIGIN_TAG = re.compile(r"(?:cluster|origin)-(.+)")
 _LINEAGE_TAG = re.compile(r"lineage-([0-9a-f]{1,64})")
 _EPOCH_TAG = re.compile(r"epoch-([0-9]{1,15})")
 _POINT_TAG = re.compile(r"point-([0-9a-f]{1,64}-[0-9]{1,15})")
+_SIZE_TAG = re.compile(r"size-([0-9]{1,18})")
 _CREATED_TAG = re.compile(r"created-([0-9]{1,11})")
 
 
 class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     """Describes one backup of the node with ID `node`. `time` is when the volume held this data.
 
-    `lineage` and `epoch` are set by `assign_snapshot_lineages`. `epoch` is None for a snapshot of an earlier release.
+    `lineage` and `epoch` are set by `assign_snapshot_lineages`. `epoch` and `size` are None for a snapshot of an earlier release.
+    `stored_on` is set in listings of a directory on several nodes, to the IDs of those that have the snapshot.
     """
 
     id: str = msgspec.field(name="ID")
@@ -56,6 +59,8 @@ class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal")
     tags: list[str] = []
     lineage: str = ""
     epoch: int | None = None
+    size: int | None = None
+    stored_on: list[str] = []
 
     @property
     def cluster_tag(self) -> str:
@@ -100,6 +105,15 @@ def format_snapshot_tags(identity: VolumeIdentity, created_at: datetime, cluster
         f"epoch-{identity.epoch}",
         f"created-{int(created_at.timestamp())}",
     ]
+
+
+def format_size_tag(size: int) -> str:
+    return f"size-{size}"
+
+
+def parse_snapshot_size(tags: Sequence[str]) -> int | None:
+    size = _find_tag(_SIZE_TAG, tags)
+    return int(size) if size else None
 
 
 def parse_snapshot_identity(tags: Sequence[str]) -> VolumeIdentity | None:

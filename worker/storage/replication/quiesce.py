@@ -74,17 +74,22 @@ class VolumeQuiescer:
         pre_hooks = _find_hook_commands(writers, tasks, spec.name, "pre_copy") if spec.pre_copy else []
         post_hooks = _find_hook_commands(writers, tasks, spec.name, "post_copy") if spec.post_copy else []
         try:
-            await self._run_hooks(pre_hooks, "pre_copy")
+            # If it kept running, it could take a lock after the post-copy hook has released it.
+            await self._run_hooks(pre_hooks, "pre_copy", stops_on_cancel=bool(post_hooks))
             yield
         finally:
             with defer_cancellation("fencing has paused its containers"):
                 await _wait_while_suspended([container for container, _ in post_hooks])
             await self._run_hooks(post_hooks, "post_copy")
 
-    async def _run_hooks(self, commands: Sequence[tuple[Container, list[str]]], hook: str) -> None:
+    async def _run_hooks(
+        self, commands: Sequence[tuple[Container, list[str]]], hook: str, *, stops_on_cancel: bool = False
+    ) -> None:
         for container, command in commands:
             with defer_cancellation(f"its {hook} hook is still running"):
-                problem = await run_container_command(self._execs, container, ExecRequest(cmd=command), HOOK_TIMEOUT)
+                problem = await run_container_command(
+                    self._execs, container, ExecRequest(cmd=command), HOOK_TIMEOUT, stops_on_cancel=stops_on_cancel
+                )
             if problem:
                 raise Unavailable(f"{hook} hook {shlex.join(command)!r} in container {container.name} {problem}")
 

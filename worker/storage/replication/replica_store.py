@@ -178,6 +178,9 @@ class VolumeReplicaStore:
         for sync_dir in self._sync_dirs(name):
             if (sync_dir / _COMMIT_FILE).exists():
                 await self._apply_sync(name, sync_dir)
+        if self.get(name) and self._sync_dirs(name):
+            # Its part of a group's commit stays uncommitted if the first member was deleted before it could be renamed.
+            self._replicas[name] = _read_metadata(self._directory / name / _METADATA_FILE)
         return self.get(name)
 
     async def prepare_for_sync(self, name: str) -> ReplicaMetadata | None:

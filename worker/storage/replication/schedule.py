@@ -4,7 +4,8 @@ Syncs run at the volumes' interval for as long as they are cheap. Each one is ch
 an expensive group is synced less often.
 
 The default interval shrinks from SYNC_INTERVAL to FAST_SYNC_INTERVAL while the volumes change and each sync is cheap on its own. A
-busy group would spend its saved-up cooldown on that and slow its writers down, so the allowance does not apply. An idle group is
+busy group would spend its saved-up cooldown on that and slow its writers down, so the allowance does not apply. Load comes in bursts,
+so a group that was busy stays at SYNC_INTERVAL for a minute: otherwise each burst would begin with extra syncs. An idle group is
 checked less often the longer it has been idle, until it is back at SYNC_INTERVAL.
 """
 
@@ -35,11 +36,10 @@ _CPU_FACTOR_WITH_SHADOWS = 3  # the work follows the change, so waiting mostly m
 _IDLE_CPU_FACTOR = 200
 # These also limit an interval below SYNC_INTERVAL.
 _FAST_CPU_FACTOR_WITH_SHADOWS = 10
-_FAST_DURATION_FACTOR = (
-    3  # for what the scanner's CPU time omits: flushes, the network, the replicas and other volumes' syncs
-)
+_FAST_DURATION_FACTOR = 3  # for what the scanner's CPU time omits, such as flushes, the network and other syncs
 _FAST_WRITE_RATE = 2 * 10**6  # bytes per second; a faster writer is busy, and would lose throughput to more syncs
 _SUSTAINED_SYNCS = 3  # the first two syncs may both read everything
+_BUSY_PERIOD = 60.0  # seconds at SYNC_INTERVAL after _SUSTAINED_SYNCS expensive syncs in a row
 
 
 @dataclass
@@ -75,6 +75,8 @@ class VolumeSyncSchedule:
         self.stretched_interval = 0
         self._cooldowns = deque([0.0] * _SUSTAINED_SYNCS, maxlen=_SUSTAINED_SYNCS)
         self._affordable_interval = SYNC_INTERVAL
+        self._expensive_syncs = 0  # in a row
+        self._busy_until = -math.inf
         self._changed_at = -math.inf  # the start of the last sync that found a change
 
     @property
@@ -88,7 +90,7 @@ class VolumeSyncSchedule:
         """Record a sync that updated at least one replica. `is_idle` means that all replicas already had the current data."""
         self._charge(spec, started, finished, cost)
         self._backoff = 0.0
-        self._affordable_interval = _compute_affordable_interval(cost, finished - started)
+        self._update_affordable_interval(started, finished, cost)
         if not is_idle:
             self._changed_at = started
         if is_idle and not spec.pre_copy:  # the hook is what changes such a volume
@@ -127,6 +129,13 @@ class VolumeSyncSchedule:
         self._started, self._duration, self.idle_until = started, finished - started, -math.inf
         self._rest = min(self._duration, _MAX_REST_WITH_SHADOWS if cost.has_shadows else SYNC_INTERVAL)
         self._update_stretched_interval(spec, max(cooldown, self._duration))
+
+    def _update_affordable_interval(self, started: float, finished: float, cost: VolumeSyncCost) -> None:
+        interval = _compute_affordable_interval(cost, finished - started)
+        self._expensive_syncs = self._expensive_syncs + 1 if interval >= SYNC_INTERVAL else 0
+        if self._expensive_syncs >= _SUSTAINED_SYNCS:
+            self._busy_until = finished + _BUSY_PERIOD
+        self._affordable_interval = SYNC_INTERVAL if finished < self._busy_until else interval
 
     def _update_stretched_interval(self, spec: VolumePlacementSpec, enforced: float) -> None:
         sustained = min(enforced, self._last_enforced_interval)  # ignores a single slow sync, such as the first

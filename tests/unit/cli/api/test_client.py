@@ -64,10 +64,11 @@ def test_json_stream_is_decoded_across_chunk_boundaries(tmp_path: Path) -> None:
         assert list(response.iter_json()) == [{"a": 1}, {"b": "ä"}, {"c": 3}]
 
 
-def test_request_body_can_be_streamed(tmp_path: Path) -> None:
+@pytest.mark.parametrize("chunks", [[], [b"one", b"", b"two"], [b"a" * 70_000, b"b" * 300_000, b"c"]])
+def test_request_body_can_be_streamed(tmp_path: Path, chunks: list[bytes]) -> None:
     with fake_daemon(tmp_path, {"PUT /x": json_response(None)}) as fake:
-        client(fake.url).stream("PUT", "/x", body=iter([b"one", b"", b"two"])).close()
-        assert fake.requests == [("PUT /x", b"onetwo")]
+        client(fake.url).stream("PUT", "/x", body=iter(chunks)).close()
+        assert fake.requests == [("PUT /x", b"".join(chunks))]
 
 
 def test_hijacked_connection_keeps_data_received_with_headers(tmp_path: Path) -> None:

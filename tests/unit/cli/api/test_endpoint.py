@@ -13,7 +13,7 @@ from cli.endpoint import ConnectionOptions, parse_daemon_address, resolve_daemon
 @pytest.fixture(autouse=True)
 def config_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
-    monkeypatch.setattr("cli.endpoint.select_manager", lambda context, parse: parse(context.addresses[0]))
+    monkeypatch.setattr("cli.manager_selection.select_manager", lambda context, parse: parse(context.addresses[0]))
     return tmp_path
 
 
@@ -29,7 +29,8 @@ def save_lab_context(host: str = "tcp://10.0.0.5:2376") -> None:
         ("tcp://h:99", Endpoint("tcp://h:99", host="h", port=99)),
         ("h", Endpoint("tcp://h", host="h", port=2375)),
         ("tcp://[::1]:99", Endpoint("tcp://[::1]:99", host="::1", port=99)),
-        ("https://h", Endpoint("tcp://h", host="h", port=2376, tls=TlsConfig())),
+        ("https://h/", Endpoint("https://h", host="h", port=443, tls=TlsConfig())),
+        ("https://h:8443", Endpoint("https://h:8443", host="h", port=8443, tls=TlsConfig())),
     ],
 )
 def test_host_addresses_are_parsed(host: str, expected: Endpoint) -> None:
@@ -90,3 +91,23 @@ def test_malformed_config_error_names_the_file(config_dir: Path) -> None:
     (config_dir / "config.json").write_text("{")
     with pytest.raises(CliError, match=r"cannot read .*config\.json"):
         contexts.current_context()
+
+
+@pytest.mark.parametrize("variables", [{"SHOAL_HOST": "https://dash.example.com"}, {"SHOAL_CONTEXT": "lab"}])
+def test_domain_uses_the_token_and_the_systems_roots(config_dir: Path, variables: dict[str, str]) -> None:
+    (config_dir / "ca.pem").touch()
+    save_lab_context("https://dash.example.com")
+    endpoint = resolve_daemon_endpoint(ConnectionOptions(), {"SHOAL_TOKEN": "secret", **variables})
+    assert (endpoint.host, endpoint.port, endpoint.tls) == ("dash.example.com", 443, TlsConfig(token="secret"))
+
+
+def test_domain_ignores_the_ca_of_a_ci_runners_docker_engine(tmp_path: Path) -> None:
+    (tmp_path / "ca.pem").touch()
+    docker = {"DOCKER_HOST": "tcp://docker:2376", "DOCKER_TLS_VERIFY": "1", "DOCKER_CERT_PATH": str(tmp_path)}
+    variables = {**docker, "SHOAL_HOST": "https://dash.example.com", "SHOAL_TOKEN": "secret"}
+    assert resolve_daemon_endpoint(ConnectionOptions(), variables).tls == TlsConfig(token="secret")
+
+
+def test_domain_with_a_path_is_rejected() -> None:
+    with pytest.raises(CliError, match="without a path"):
+        parse_daemon_address("https://dash.example.com/dashboard/")

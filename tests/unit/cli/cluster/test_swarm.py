@@ -84,6 +84,24 @@ def test_web_labels_flag_works_for_swarm_update_and_web_update(serve: Serve, com
     assert first_post(fake) == (path, {"Labels": "traefik"})
 
 
+@pytest.mark.parametrize("is_supported", [True, False])
+def test_trusted_header_is_sent_only_to_a_manager_that_knows_it(
+    serve: Serve, capsys: pytest.CaptureFixture[str], is_supported: bool
+) -> None:
+    path = "/shoal/v1/cluster/web/settings"
+    fake = serve(SWARM)
+    fake.responses[f"GET {path}"] = json_response({"Trusted": [], **({"TrustedHeaders": []} if is_supported else {})})
+    fake.responses[f"POST {path}"] = json_response(None)
+    exit_code = run_command_line(["web", "update", "--trusted-header", "X-Forwarded-Host"])
+
+    if is_supported:
+        assert (exit_code, first_post(fake)) == (0, (f"POST {path}", {"TrustedHeaders": ["X-Forwarded-Host"]}))
+        assert "no effect until you add a network" in capsys.readouterr().err
+    else:
+        assert exit_code == 1
+        assert "shoal cluster upgrade" in capsys.readouterr().err
+
+
 def test_ca_prints_root_certificate(serve: Serve, capsys: pytest.CaptureFixture[str]) -> None:
     serve(SWARM)
     assert run_command_line(["swarm", "ca"]) == 0

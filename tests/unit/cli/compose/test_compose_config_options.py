@@ -119,3 +119,54 @@ def test_missing_env_file_fails_only_if_it_is_needed(config: Config) -> None:
     assert "db.env" in config("db", code=15)
     assert "db.env" in config("--no-env-resolution")
     assert config("--services web") == "web\n"
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("imagee: x", "line 1: services.web: unsupported key 'imagee'"),
+        ("networks: {default: {alias: a}}", "unsupported key 'alias'"),
+        ("mem_limit: much", "services.web.mem_limit"),
+        ("use_api_socket: true", "not supported: the API socket"),
+        ("build: {privileged: true}", "not supported: build steps get no extra privileges"),
+    ],
+)
+def test_what_a_deploy_rejects_is_rejected(setting: str, message: str, config: Config, daemon: FakeDaemon) -> None:
+    Path("compose.yaml").write_text(f"services: {{web: {{image: app, {setting}}}}}")
+    assert message in config("--quiet", 15)
+    assert config("--no-consistency --services") == "web\n"
+    assert not daemon.lines
+
+
+def test_setting_that_a_stored_variable_may_complete_is_accepted(config: Config) -> None:
+    Path("compose.yaml").write_text("services: {web: {image: '${IMAGE}', mem_limit: '${MEMORY}m'}}")
+    assert config("--services") == "web\n"
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        "mem_limit: '${MEMORY}', pre_start: [{command: migrate}]",
+        "pre_start: [{command: migrate, mem_limit: '${MEMORY}m'}]",
+    ],
+)
+def test_hook_setting_that_a_stored_variable_may_complete_is_accepted(settings: str, config: Config) -> None:
+    Path("compose.yaml").write_text(f"services: {{web: {{image: app, {settings}}}}}")
+    config("--quiet")
+
+    Path("compose.yaml").write_text(f"services: {{web: {{image: app, {settings.replace('${MEMORY}', 'much')}}}}}")
+    assert "web-pre_start-0.mem_limit" in config("--quiet", 15)
+
+
+def test_jobs_are_printed_as_jobs(config: Config) -> None:
+    jobs = {
+        "seed": {"image": "seed", "triggers": {"manual": True}},
+        "report": {"image": "report", "triggers": {"schedule": ["@daily"]}},
+    }
+    project = {"name": "shop", "services": {"web": {"image": "app"}}, "jobs": jobs}
+    disabled = {"repair": {**jobs["seed"], "profiles": ["tools"]}}
+    Path("compose.yaml").write_text(json.dumps({**project, "jobs": jobs | disabled}))
+    assert yaml.safe_load(config("")) == project
+    assert config("--services") == "web\n"
+    assert sorted(config("--images").split()) == ["app", "report", "seed"]
+    assert yaml.safe_load(config("repair"))["jobs"] == disabled

@@ -132,6 +132,22 @@ TOP = ("top", "dir", "")
         (TOP, ("top/out", "link", "../.."), ("top/out/evil", "file", "x")),
         (TOP, ("top/out", "link", "/etc"), ("top/hard", "hard", "top/out/passwd")),
         (TOP, ("top/out", "link", "../.."), ("top/out", "dir", "")),
+        (
+            TOP,
+            ("top/sub", "dir", ""),
+            ("top/out", "link", "sub"),
+            ("top/out/fine", "file", "x"),
+            ("top/out/up", "link", ".."),
+            ("top/out/up/out", "link", "../.."),
+            ("top/out/evil", "file", "x"),
+        ),
+        (
+            TOP,
+            ("top/out", "link", "."),
+            ("top/out/fine", "file", "x"),
+            ("top/out/out", "link", "../.."),
+            ("top/out/evil", "file", "x"),
+        ),
         (TOP, ("top/null", "dev", "")),
     ],
 )
@@ -161,6 +177,22 @@ def test_files_belong_to_current_user_unless_owners_are_preserved(tmp_path: Path
         tar.addfile(member)
     extract_tar(iter([buffer.getvalue()]), CopyDestination(str(tmp_path), "f"), owners=owners)
     assert (tmp_path / "f").stat().st_uid == owner
+
+
+@pytest.mark.parametrize("chunk_size", [1, 511, 4096])
+def test_chunk_boundaries_and_skipped_members_do_not_change_the_files(tmp_path: Path, chunk_size: int) -> None:
+    data = make_archive(TOP, ("top/a", "file", "a" * 700), ("top/skip", "file", "s" * 5000), ("top/b", "file", "b"))
+    chunks = (data[start : start + chunk_size] for start in range(0, len(data), chunk_size))
+    extract_tar(chunks, CopyDestination(str(tmp_path), ""), select=lambda member: member.name != "top/skip")
+    assert read_tree(tmp_path) == {"a": "a" * 700, "b": "b"}
+
+
+def test_truncated_download_leaves_the_existing_file(tmp_path: Path) -> None:
+    (tmp_path / "f").write_text("old")
+    data = make_archive(("f", "file", "n" * 5000))
+    with pytest.raises(CliError, match="invalid archive from the container"):
+        extract_tar(iter([data[:3000]]), CopyDestination(str(tmp_path), "f"))
+    assert read_tree(tmp_path) == {"f": "old"}
 
 
 def test_corrupt_archive_is_rejected(tmp_path: Path) -> None:

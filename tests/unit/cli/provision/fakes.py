@@ -89,7 +89,7 @@ class FakeWorld:
         monkeypatch.setattr(install, "refresh_login_groups", lambda _: None)
         monkeypatch.setattr(hosts_commands, "build_bundle", lambda _: BUNDLE)
         monkeypatch.setattr(remove_command, "DaemonClient", connect)
-        for module in ("manager_selection", "endpoint", "membership_target"):
+        for module in ("manager_selection", "membership_target"):
             monkeypatch.setattr(f"cli.{module}.select_manager", lambda context, parse, **_: parse(context.addresses[0]))
         monkeypatch.setattr("cli.node_addresses.resolve_ssh_destination", lambda login: login)
         monkeypatch.setattr("cli.node_addresses._can_resolve", lambda _: True)

@@ -17,6 +17,15 @@ def test_vpn_on_the_wireguard_port_requires_the_opt_out(world: FakeWorld, cluste
     assert cluster(*CREATE, "--data-path-encryption=off")[0] == 0
 
 
+def test_kernel_without_ipv6_is_found_before_anything_is_installed(world: FakeWorld, cluster: Cluster) -> None:
+    set_facts(world, NODE2, lacks_ipv6=True)
+    code, output = cluster(*CREATE)
+    assert (code, world.changes) == (1, [])
+    assert "without ipv6.disable=1" in output
+
+    assert cluster(*CREATE, "--data-path-encryption=off")[0] == 0
+
+
 def test_device_of_a_node_that_has_just_left_is_not_taken_for_a_vpn(world: FakeWorld, cluster: Cluster) -> None:
     set_facts(world, NODE2, used_ports=frozenset({WIREGUARD_PORT}), has_wireguard_device=True)
     code, output = cluster(*CREATE)

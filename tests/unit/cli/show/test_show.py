@@ -12,9 +12,10 @@ from cli.show.listing import print_list
 from cli.show.ports import format_container_ports
 from cli.show.progress import format_progress_bar, print_progress_messages
 from cli.show.status_area import StatusLines, TerminalStatusArea
-from cli.show.table import render_table, wrap_cells
+from cli.show.table import render_table
 from cli.show.units import ellipsize, format_age, humanize_duration, short_id
 from cli.show.usage import usage_from_stats
+from cli.show.wrapped_table import wrap_cells
 from common.api.timestamps import parse_datetime, parse_timestamp_ns
 from common.errors import InvalidArgument
 from common.notation.times import parse_time_flag, timestamp_seconds

@@ -181,3 +181,11 @@ def test_heading_marks_the_report_as_outdated_if_the_store_is_unavailable() -> N
     problem = {"Level": "error", "Check": "store", "Text": "store unavailable: etcd is full", "Remedy": ""}
     heading, *_ = StatusReport(report("error", Problems=[problem]), {}).lines()
     assert heading.endswith(": store unavailable (showing the last known state)")
+
+
+def test_kills_for_memory_are_listed_with_the_restarts() -> None:
+    kills = {"Count": 3, "LastAt": AT, "LastCause": "the limit is 20MiB\033[2J"}
+    text = " ".join(StatusReport(report(Services=[service("shop_web") | {"MemoryKills": kills}]), {}).lines())
+    assert "web had 3 processes killed for memory, last " in text
+    assert "20MiB" in text
+    assert "\033" not in text

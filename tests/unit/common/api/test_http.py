@@ -12,6 +12,7 @@ from aiohttp import web
 from structlog.testing import capture_logs
 
 from common.api import http
+from common.api.http_connection import MAX_PATH_LENGTH
 from common.errors import Conflict
 from tests.harness.wait import eventually
 
@@ -73,6 +74,20 @@ async def test_rejected_request_is_logged_without_query_and_truncated(tmp_path: 
     [line] = lines
     assert (line["event"], line["method"], line["path"], line["status"]) == ("request rejected", "GET", "/", 409)
     assert line["error"] == "x" * 1000
+
+
+async def test_long_path_is_refused_but_a_long_query_is_not(tmp_path: Path) -> None:
+    async def handler(_: web.Request) -> web.StreamResponse:
+        return http.empty_response()
+
+    async with serve_handler(tmp_path, handler) as (session, _):
+        for url, status in (
+            ("a" * (MAX_PATH_LENGTH - 1), 404),
+            ("a" * MAX_PATH_LENGTH, 414),
+            ("?" + "a" * 100_000, 204),
+        ):
+            async with session.get(f"http://s/{url}") as response:
+                assert response.status == status
 
 
 async def test_idle_stream_ends_when_client_disconnects(

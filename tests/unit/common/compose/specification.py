@@ -1,7 +1,7 @@
 """Lists every key of the Compose specification with a valid sample value.
 
-The keys come from the specification's schema (compose-spec.json in compose-spec/compose-go), plus `pre_start`, which was added
-later.
+The keys come from the specification's schema (compose-spec.json in compose-spec/compose-go).
+tests/release/compose compares them with the newest Docker Compose.
 """
 
 from typing import Any
@@ -124,6 +124,7 @@ KEYS_BY_SECTION: dict[str, tuple[Keys, Keys]] = {
             "tmpfs": "/t:size=1m",
             "tty": True,
             "ulimits": {"nofile": 1024},
+            "umask": 0o027,
             "use_api_socket": True,
             "user": "1",
             "userns_mode": "host",
@@ -232,6 +233,7 @@ KEYS_BY_SECTION: dict[str, tuple[Keys, Keys]] = {
             "link_local_ips": ["169.254.1.1"],
             "mac_address": "02:00:00:00:00:01",
             "priority": 1000,
+            "use_service_name_alias": False,
         },
     ),
     "services.NAME.ports.[]": (
@@ -270,6 +272,11 @@ KEYS_BY_SECTION: dict[str, tuple[Keys, Keys]] = {
     "services.NAME.volumes.[].volume": (
         {"type": "volume", "source": "data", "target": "/b"},
         {"labels": {"a": "b"}, "nocopy": True, "subpath": "x"},
+    ),
+    "jobs.job.triggers": ({"manual": True}, {"manual": False, "schedule": ["@daily"]}),
+    "jobs.job.triggers.schedule.[]": (
+        {"cron": "@daily"},
+        {"concurrency": "forbid", "cron": "@hourly", "missed_fires": "skip", "timezone": "Europe/Berlin"},
     ),
     "networks.net": (
         {},
@@ -333,6 +340,7 @@ KEYS_BY_SECTION: dict[str, tuple[Keys, Keys]] = {
         {
             "configs": {"more": {"file": "held"}},
             "include": ["more.yaml"],
+            "jobs": {"more": {"image": "x", "triggers": {"schedule": ["@daily"]}}},
             "models": {"llm": {"model": "x"}},
             "name": "shop",
             "networks": {"net": {"internal": True}},

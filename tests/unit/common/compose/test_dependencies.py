@@ -110,6 +110,40 @@ def test_relative_bind_mount_pins_service_to_local_node(tmp_path: Path) -> None:
     assert "Placement" not in translate_project("shop", normalize_project(compose)).services["a"]["TaskTemplate"]
 
 
+@pytest.mark.parametrize(
+    ("files", "extra", "has_peers", "is_optional"),
+    [
+        ([], "", True, True),
+        ([], "", False, False),
+        ([], "deploy: {mode: global}", True, False),
+        (["project/config/app.ini"], "", True, False),
+        (["project/config"], "", True, False),
+        (["media/film.mkv"], "", True, False),
+    ],
+)
+def test_pin_is_optional_while_no_mount_has_local_files(
+    tmp_path: Path, files: list[str], extra: str, has_peers: bool, is_optional: bool
+) -> None:
+    for name in ("project/compose.yaml", *files):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    path = tmp_path / "project/compose.yaml"
+    mounts = f"['./config:/config', '{tmp_path}/media:/media', '/etc/passwd:/etc/passwd:ro']"
+    path.write_text(f"services: {{a: {{image: x, volumes: {mounts}, {extra}}}}}")
+
+    project = normalize_project(load_compose([str(path)], {}, compose_mode=True), LocalNode("n1", "one", has_peers))
+    pin = translate_project("shop", project).services["a"]["TaskTemplate"]["Placement"]["Pinned"]
+    assert pin.get("Optional", False) is is_optional
+    assert pin["Reason"] == f"./config is a {'file' if 'project/config' in files else 'folder'} of node one"
+
+
+def test_pin_is_required_without_an_absolute_host_path(tmp_path: Path) -> None:
+    (tmp_path / "compose.yaml").write_text("services: {a: {image: x, volumes: ['./data:/d', '/run/none:/none']}}")
+    compose = load_compose([str(tmp_path / "compose.yaml")], {}, compose_mode=True)
+    translated = translate_project("shop", normalize_project(compose, LocalNode("n1", "one", has_peers=True)))
+    assert "Optional" not in translated.services["a"]["TaskTemplate"]["Placement"]["Pinned"]
+
+
 def test_dependency_resolution_is_linear_in_project_size() -> None:
     class Counted(dict[str, Any]):
         reads = 0

@@ -34,6 +34,7 @@ def base_project() -> dict[str, Any]:
             "a": {"image": "x"},
             "other": {"image": "x", "hostname": "other", "networks": ["net"], "volumes": ["data:/data"]},
         },
+        "jobs": {"job": {"image": "x", "triggers": {"manual": True}}},
         "networks": {"net": {"ipam": {"config": [{"subnet": "10.99.0.0/24"}, {"subnet": "fd00:99::/64"}]}}},
         "volumes": {"data": {}},
         "secrets": dict(files),
@@ -113,7 +114,7 @@ def read_manual_table() -> dict[tuple[str, str], str]:
 
 
 def section_as_documented(place: str) -> str:
-    return re.sub(r"\b(net|data|held|other|nofile)\b", "NAME", place)
+    return re.sub(r"\b(net|data|held|other|nofile|job)\b", "NAME", place)
 
 
 @pytest.mark.parametrize(("place", "key"), CASES)

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from common.fs.textfiles import decode_text, non_comment_lines, read_pem
-from common.limits import MAX_USER_FILE_SIZE
+from common.fs.textfiles import MAX_USER_FILE_SIZE, decode_text, non_comment_lines, read_pem
 
 TEXT = "a: Zoë\nb: 1\n"
 

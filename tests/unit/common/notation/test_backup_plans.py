@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from common.model import BackupSchedule
-from common.notation.backups import format_backup_label, parse_backup_schedule
+from common.notation.backups import format_backup_label, parse_backup_schedule, parse_schedule_options
 
 HOUR = 3600 * 10**9
 
@@ -15,6 +15,7 @@ HOUR = 3600 * 10**9
     [
         ("offsite", BackupSchedule(to="offsite", every=24 * HOUR)),
         ({"to": "offsite"}, BackupSchedule(to="offsite", every=24 * HOUR)),
+        ({"to": "offsite", "every": "1d12h"}, BackupSchedule(to="offsite", every=36 * HOUR)),
         ("/mnt/b every=90m  last=3", BackupSchedule(to="/mnt/b", every=HOUR * 3 // 2, keep={"last": 3})),
         (
             {"to": "offsite", "every": "6h", "keep": {"daily": 7, "weekly": "4"}},
@@ -24,6 +25,10 @@ HOUR = 3600 * 10**9
 )
 def test_backup_plans_are_parsed(value: Any, plan: BackupSchedule) -> None:
     assert parse_backup_schedule(format_backup_label(value)) == plan
+
+
+def test_cluster_backup_interval_accepts_days() -> None:
+    assert parse_schedule_options("offsite", "7d").every == 168 * HOUR
 
 
 @pytest.mark.parametrize(

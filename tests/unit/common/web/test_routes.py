@@ -59,6 +59,7 @@ def test_route_notation_is_parsed(text: str, expected: dict[str, Any]) -> None:
         ("port=80", "address is required"),
         ("address=shop.example.com,colour=red", "invalid field 'colour'"),
         ("address=shop.example.com,strip=maybe", "true or false"),
+        ("shop.example.com/my files", "cannot contain a space"),
         ("address=shop.example.com,headers=DENY", "expected NAME:VALUE"),
     ],
 )

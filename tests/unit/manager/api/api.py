@@ -4,15 +4,18 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import chain
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgspec
 from aiohttp.test_utils import TestClient, TestServer
 
 from common.api.parse import parse_base64_json_header
 from common.errors import Unauthorized
+from common.protocol.tag_lookup_api import TagLookupResult
 from common.settings import DaemonSettings
 from manager.api.routes import routes
 from manager.api.server import create_local_app
+from manager.api.stacks.service_upgrade import ServiceUpgradeApi
 from manager.context import Context
 from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.members import StandaloneConsensusGroup
@@ -22,6 +25,7 @@ from manager.loops.all import create_control_loops
 from manager.loops.driver import build_next_batch
 from manager.loops.workqueue import ReconcileQueue
 from manager.state.bootstrap import bootstrap_changes
+from manager.state.images.tag_lookups import LookUpTag
 from manager.state.vault import Vault
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
@@ -82,7 +86,8 @@ async def fake_registry_login(header: str) -> str:
 
 
 @asynccontextmanager
-async def open_manager_api() -> AsyncIterator[Api]:
+async def open_manager_api(look_up_tag: LookUpTag | None = None) -> AsyncIterator[Api]:
+    look_up_tag = look_up_tag or AsyncMock(return_value=TagLookupResult())
     async with open_store(InMemoryConsensusLog()) as store:
         await store.commit(bootstrap_changes(store.view(), NODE, POOLS))
         vault = Vault(bytes(32))
@@ -98,6 +103,7 @@ async def open_manager_api() -> AsyncIterator[Api]:
         )
         extra_apis = WebSettingsApi(context), RegistryCredentialsApi(context, fake_registry_login)
         all_routes = [*routes(context), *chain.from_iterable(part.routes() for part in extra_apis)]
+        all_routes += ServiceUpgradeApi(context, look_up_tag, AsyncMock()).routes()
         async with TestClient(TestServer(create_local_app(all_routes, store, vault))) as client:
             api = Api(context, store, client)
             await api.settle()

@@ -137,10 +137,11 @@ async def roll_back_automatically(manager: Api, user: Caller, before: Json, afte
 
 
 async def follow_repository(manager: Api, user: Caller, before: Json, after: Json) -> Response:
-    """Follow a repository whose only commit holds `after`."""
+    """Follow a repository whose only commit holds `after`. An admin gives the commit the admin role."""
     repository = FakeRepository(manager)
     repository.web |= {"x-spec": json.dumps(after)}
-    if (response := await post(manager, user, f"{STACK_PATH}/follow", {"URL": URL}))[0] >= 300:
+    request = {"URL": URL, "Role": "admin"} if user == ADMIN else {"URL": URL}
+    if (response := await post(manager, user, f"{STACK_PATH}/follow", request))[0] >= 300:
         return response
     await GitOpsHarness(manager, repository).poll()
     (stack,) = manager.store.view().all(Stack)

@@ -193,6 +193,7 @@ UNSUPPORTED_CASES: dict[str, tuple[Json, str]] = {
 DERIVED_CASES: dict[str, tuple[Json, Any]] = {
     "networks": ({"Networks": [{"Target": "host"}]}, []),
     "confined": ({"Confined": False}, True),
+    "from_commit": ({"FromCommit": True}, False),
     "hostname_scope": ({"TaskTemplate": {"Networks": [{"Target": "shop_net", "HostnameScope": "network"}]}}, ""),
     "traefik": ({"Traefik": True}, False),
     "traefik_middlewares": ({"TraefikMiddlewares": {"traefik.http.middlewares.zip.compress": "true"}}, {}),
@@ -309,6 +310,7 @@ RULE_VIOLATIONS: dict[Rule, list[Json]] = {
         {"Web": [{"Host": HOST, "Also": ["web.blog.internal"]}]},
         {"Labels": {"shoal.web": "web.blog.internal"}},
     ],
+    Rule.HOSTNAME_LIST: [{"Web": [{"Host": HOST, "HostnamesFrom": "http://localhost/domains"}]}],
     Rule.NAMESPACE_OWNER: [container(PidMode="host"), container(IpcMode="host")],
     Rule.IMAGE: [container(Image="localhost:5000/blog/web")],
     Rule.CONTAINER_NAME: [container(ContainerName="blog_main")],

@@ -33,6 +33,7 @@ class FakeRepository:
         self._api = api
         self.commit = "1" * 40
         self.web: dict[str, Any] = {"image": "web:1"}
+        self.sections: dict[str, Any] = {}  # the rest of the project
         self.error: Exception | None = None
         self.build_error = ""
         self.is_blocked = False
@@ -50,7 +51,8 @@ class FakeRepository:
 
     async def deploy(self, request: DeployCommitRequest, report: Callable[[BuildEvent], None]) -> None:
         self.builds.append(request)
-        body = {"Project": {"services": {"web": self.web}}, "BuildAttempt": request.attempt}
+        services = {"web": self.web, **self.sections.get("services", {})}
+        body = {"Project": {**self.sections, "services": services}, "BuildAttempt": request.attempt}
         body["Source"] = {"Commit": self.commit}
         report(BuildEvent(author="Anna"))
         report(BuildEvent(log=self.log, builds_images=bool(self.build_error)))
@@ -61,8 +63,8 @@ class FakeRepository:
         if self.is_blocked and request.confirmed_commit != self.commit:
             report(BuildEvent(error="this would do harm", is_blocked=True))
             return
-        _, response = await self._api.call("POST", PATH, body, forwarded_headers(request.caller))
-        report(BuildEvent(error=response.get("message", "")))
+        status, response = await self._api.call("POST", PATH, body, forwarded_headers(request.caller))
+        report(BuildEvent(error=response.get("message", ""), error_code="forbidden" if status == 403 else ""))
 
 
 class GitOpsHarness:
@@ -88,7 +90,7 @@ class GitOpsHarness:
 
     @property
     def stack(self) -> Stack:
-        (stack,) = self.store.view().all(Stack)
+        (stack,) = self.store.view().find(Stack, "name", "shop")
         return stack
 
     @property

@@ -194,6 +194,7 @@ async def test_rehearsal_runs_no_controller_with_effects_outside_the_cluster(ser
         "RegistryCredentialRefresher",
         "Autoscaler",
         "RequestFailureController",
+        "LoadController",
         "ReleaseCountController",
         "UpdateResponseController",
         "StopTimeoutController",

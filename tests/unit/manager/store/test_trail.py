@@ -9,7 +9,8 @@ import pytest
 from common import limits
 from common.errors import VersionConflict
 from common.model import Config, ConfigSpec
-from manager.store.audit_trail import ENTRY_OVERHEAD, MAX_EXPIRED_PER_COMMIT, AuditEntry, AuditTrail
+from manager.state.access.audit import AuditRecord
+from manager.store.audit_trail import ENTRY_OVERHEAD, MAX_EXPIRED_PER_COMMIT, WORKER_ROLE, AuditEntry, AuditTrail
 from manager.store.base import DeleteObject, PutObject
 from manager.store.codec import decode_snapshot, encode_snapshot, encode_transaction
 from manager.store.memory_log import InMemoryConsensusLog
@@ -89,6 +90,23 @@ def test_one_caller_cannot_evict_the_records_of_others(small_limits: None) -> No
     restored = AuditTrail()
     restored.restore(trail.all())
     assert restored.all() == trail.all()
+
+
+@pytest.mark.parametrize("role", ["admin", WORKER_ROLE])
+def test_accesses_evict_no_changes(small_limits: None, role: str) -> None:
+    """An admin's script polls, or a worker invents users."""
+
+    def add(revision: int, user: str, role: str, accessed_at: datetime | None) -> None:
+        record = AuditRecord(user, role, "", "node", "x" * 1000, accessed_at=accessed_at)
+        trail.add(AuditEntry(revision, NOW, msgspec.msgpack.encode(record)))
+
+    trail = AuditTrail()
+    for revision in range(1, 11):
+        add(revision, "anna", "admin", None)
+    for revision in range(11, 4000):
+        add(revision, f"user{revision}" if role == WORKER_ROLE else "anna", role, NOW)
+    assert revisions(trail)[:10] == [*range(1, 11)]
+    assert 11 not in revisions(trail)
 
 
 def test_old_records_expire_in_small_batches(small_limits: None) -> None:

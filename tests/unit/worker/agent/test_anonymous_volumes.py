@@ -89,6 +89,7 @@ class FakeNode:
             labels=task_labels(self.tasks[id]),
             running=True,
             is_alive=True,
+            removing=False,
             state=ContainerState(status="running"),
         )
         self.containers.existing.append(container)

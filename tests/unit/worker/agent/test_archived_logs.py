@@ -40,7 +40,7 @@ class Node:
         for _ in range(2):  # recovery repeats an interrupted removal
             await self.archive.add(SimpleNamespace(id=id, config=config, created=created), path)
 
-    def lines(self, pattern: str = "", **selector):
+    def batches(self, pattern: str = "", **selector):
         request = LogRequest(
             id="", task_id="", pattern=pattern, archive=ArchiveSelector(**{"node_id": "n1", **selector})
         )
@@ -48,7 +48,8 @@ class Node:
         return read_archived_logs(self.archive, lambda path: ContainerLog(path, None, scheduler), request)
 
     async def read(self, pattern: str = "", **selector) -> list[str]:
-        return [line.data.decode().split(" ", 1)[1].strip() async for line in self.lines(pattern, **selector)]
+        lines = [line async for batch in self.batches(pattern, **selector) for line in batch]
+        return [line.data.decode().split(" ", 1)[1].strip() for line in lines]
 
     def task_ids(self) -> set[str]:
         return {archived.task.id for archived in self.archive.list_logs()}
@@ -67,6 +68,13 @@ async def test_logs_are_merged_in_time_order_and_searched(node: Node) -> None:
     assert await node.read(services=["shop_db"]) == ["b 2", "b 3", "b 6"]
 
 
+async def test_logs_that_span_many_batches_are_merged_in_time_order(node: Node) -> None:
+    await node.remove_task("a", "shop_web", [*range(0, 3000, 2)], " " * 500)
+    await node.remove_task("b", "shop_web", [*range(1001, 4000, 2)], " " * 200)
+    seconds = [int(line.split()[1]) for line in await node.read(stacks=["shop"])]
+    assert seconds == sorted([*range(0, 3000, 2), *range(1001, 4000, 2)])
+
+
 async def test_logs_of_other_stacks_and_clusters_are_not_served(node: Node) -> None:
     await node.remove_task("a", "shop_v2_web", [1])
     assert await node.read(services=["shop_v2_web"], allowed_stacks=["shop_v2"]) == ["a 1"]
@@ -78,7 +86,9 @@ async def test_only_logs_that_overlap_in_time_are_open_together(node: Node) -> N
     for run in range(30):
         await node.remove_task(f"t{run}", "shop_job", [2 * run, 2 * run + 1])
     before = len(os.listdir("/proc/self/fd"))
-    open_files = [len(os.listdir("/proc/self/fd")) - before async for _ in node.lines(stacks=["shop"])]
+    open_files = [
+        len(os.listdir("/proc/self/fd")) - before async for batch in node.batches(stacks=["shop"]) for _ in batch
+    ]
     assert (len(open_files), max(open_files)) == (60, 2)
 
 

@@ -4,18 +4,22 @@ import asyncio
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
 from common.errors import Conflict
 from common.model import NodeDescription, Preview, PreviewSpec, Task
+from common.net.tunnel_api import NodeLocation
 from common.preview_data import build_removal_request, preview_labels
 from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
 from tests.harness.storage import create_quiescer
 from worker.agent.preview_removal import PreviewDataRemover
 from worker.agent.volumes.volume_removal import VolumeRemover
+from worker.api.cluster.volume_survey import merge_volume_survey
+from worker.api.volume_usage import NodeVolumeEndpoints
 from worker.engine.container.log_archive import ArchivedTask, TaskLogArchive
 from worker.host.events import EventBus
 from worker.storage.replication.replica_store import _DATA_DIR, _METADATA_FILE, ReplicaMetadata
@@ -97,6 +101,23 @@ async def test_new_task_waits_until_the_former_volume_is_deleted(tmp_path: Path)
     await remover.volumes.release(VOLUME, "container")
     assert await remover.process_requests()
     await admission
+
+
+async def test_mounted_volume_of_a_removed_preview_is_listed_as_pending(tmp_path: Path) -> None:
+    """The managers forget the volumes of a preview that they have deleted."""
+    remover = await create_remover(tmp_path)
+    for id in ("new", "old"):
+        await remover.volumes.create(id, labels=preview_labels(id))
+    await remover.volumes.acquire("old", "container")
+    assert not await remover.process_requests()
+
+    users = Mock(list_containers=lambda _: [])
+    sizes = Mock(find_size=lambda _: None)
+    backups = Mock(find_time=lambda _: None)
+    endpoints = NodeVolumeEndpoints(Mock(), remover.volumes, users, sizes, backups, remover.is_of_removed_preview)
+    reported = [await endpoints._describe(volume) for volume in remover.volumes.list()]
+    survey = merge_volume_survey([], [(NodeLocation(node_id="id", host="node2"), reported)], "id")
+    assert {volume["Name"]: volume["Removing"] for volume in survey["Volumes"]} == {"new": [], "old": ["node2"]}
 
 
 @pytest.mark.parametrize("creator", ["", "unknown"])

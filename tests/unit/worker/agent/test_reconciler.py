@@ -175,7 +175,7 @@ def test_desired_ready_prepares_the_container_without_starting_it() -> None:
             137,
             True,
             S.FAILED,
-            "task: non-zero exit (137): out of memory (the node ran out: add memory, or set reservations)",
+            "task: non-zero exit (137): out of memory (the node ran out: `shoal status` names the largest consumer)",
         ),
     ],
 )

@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from common.compose.names import anonymous_volume_pattern
 from common.errors import Conflict, NotFound
@@ -44,6 +45,9 @@ class FakeVolumes:
             raise Conflict("volume is in use")
         del self.volumes[name]
 
+    async def update_labels(self, name: str, changes: dict[str, str]) -> None:
+        self.volumes[name] = replace(self.volumes[name], labels={**self.volumes[name].labels, **changes})
+
 
 def volume(name: str, labels: dict[str, str] | None = None, created: str = "2026-01-01T00:00:00Z") -> VolumeInfo:
     return VolumeInfo(name=name, labels=labels or STACK_LABELS, created_at=created)
@@ -79,6 +83,26 @@ async def test_one_request_removes_all_older_anonymous_volumes_of_a_stack() -> N
     await eventually(lambda: remover.completed_ids == ("all",))
     assert set(store.volumes) == {"c3", "shop_data"}
     runner.cancel()
+
+
+async def test_request_never_removes_a_volume_that_a_standalone_container_mounted() -> None:
+    store: Any = FakeVolumes(volume("data"))
+
+    async def process_after_restart(day: int) -> bool:
+        remover = VolumeRemover(store, lambda: "node", store.used.__contains__)
+        request = Volume(id="id", created_at=datetime(2026, 1, day, tzinfo=UTC), spec=VolumeSpec(name="data"))
+        request_removals(remover, {"id": request})
+        return await remover.process_requests()
+
+    store.used.add("data")
+    assert await process_after_restart(day=2)
+
+    store.used.clear()  # the container is being recreated
+    assert await process_after_restart(day=2)
+    assert "data" in store.volumes
+
+    assert await process_after_restart(day=3)
+    assert "data" not in store.volumes
 
 
 async def test_request_for_a_service_keeps_the_anonymous_volumes_of_others() -> None:

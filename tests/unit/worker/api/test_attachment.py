@@ -37,20 +37,17 @@ class FakeProcess:
 
 
 class FakeClient:
-    """Sends `keys` and half-closes. It accepts all output unless it is broken or slow."""
+    """Sends `keys` and half-closes. It accepts all output unless it is broken."""
 
-    def __init__(self, *keys: bytes, broken: bool = False, slow: bool = False) -> None:
+    def __init__(self, *keys: bytes, broken: bool = False) -> None:
         self._keys = list(keys)
         self._broken = broken
-        self._slow = slow
         self.received: list[Any] = []
 
     async def read(self) -> bytes:
         return self._keys.pop(0) if self._keys else b""
 
     async def send(self, data: bytes) -> None:
-        if self._slow:
-            await asyncio.Event().wait()
         if self._broken:
             raise ConnectionResetError
         self.received.append(data)
@@ -98,9 +95,18 @@ async def test_client_disconnect_ends_session(tmp_path: Path) -> None:
     assert await attach(FakeClient(broken=True), FakeProcess((1, b"x"), stays=True), tmp_path) is AttachOutcome.GONE
 
 
-async def test_client_that_does_not_read_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("max_backlog", "directory", "reason"),
+    [(100, ".", b"the client fell too far behind"), (1000, "missing", b"it could not be buffered")],
+)
+async def test_lost_output_is_reported_to_the_client(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, max_backlog: int, directory: str, reason: bytes
+) -> None:
     monkeypatch.setattr(
-        "worker.runtime.spool.OutputSpool.__init__.__kwdefaults__", {"max_memory": 10, "max_backlog": 100}
+        "worker.runtime.spool.OutputSpool.__init__.__kwdefaults__", {"max_memory": 10, "max_backlog": max_backlog}
     )
-    chunks = [(1, b"x" * 10) for _ in range(20)]
-    assert await attach(FakeClient(slow=True), FakeProcess(*chunks, stays=True), tmp_path) is AttachOutcome.SLOW
+    client = FakeClient()
+    process = FakeProcess(*[(1, b"x" * 10)] * 20, stays=True)  # all of it is ready before the client reads
+    assert await attach(client, process, tmp_path / directory) is AttachOutcome.FAILED
+    [error] = client.received
+    assert error.startswith(b"\x03the output is incomplete, because " + reason)

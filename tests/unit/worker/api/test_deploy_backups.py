@@ -3,15 +3,20 @@
 import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
+import msgspec
 import pytest
 
 from common.auth import caller
 from common.errors import NotFound, Unavailable
 from common.model import Deployment, Target
 from common.model.base import EPOCH
-from worker.api.backups.backups import ListBackupSnapshotsRequest
+from common.net.tunnel_api import NodeLocation
+from common.protocol.backup_api import BackupSite
+from worker.api.backups.backups import ListBackupSnapshotsRequest, SnapshotListing
 from worker.api.projects import backups
+from worker.api.tunnel.remote_backups import BackupRouter
 from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot
 from worker.storage.backups.targets import BackupTargetStore
 
@@ -26,13 +31,13 @@ class FakeCluster:
         self.targets = BackupTargetStore(directory)
         self.targets.add(Target(name="offsite", repository="/backups"))
 
-    async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
+    async def list_snapshots(self, request: ListBackupSnapshotsRequest, node_timeout: float) -> Any:
         self.listings.append((request.target, caller.current_caller()))
         if self.result is None:
             await asyncio.Event().wait()
         if isinstance(self.result, Exception):
             raise self.result
-        return self.result
+        return SnapshotListing(snapshots=self.result)
 
     async def get(self, path: str, default: Any) -> Any:
         return self.volumes
@@ -87,6 +92,24 @@ async def test_unreachable_target_only_causes_a_note(
     assert deployment.backed_up_volumes == deployment.unknown_local_targets == []
     [note] = deployment.notes
     assert reason in note
+
+
+async def test_node_that_hangs_is_named_and_hides_no_backup_of_another(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = BackupSite(target=Target(name="offsite", repository="/backups"))
+    nodes = [NodeLocation(node_id=name, host=name) for name in ("local", "hung")]
+    manager = Mock(call=AsyncMock(side_effect=map(msgspec.json.encode, (site, nodes))))
+    local = Mock(list_snapshots=AsyncMock(return_value=SnapshotListing(snapshots=[snapshot("shop_data")])))
+    connection = AsyncMock()
+    connection.__aenter__.side_effect = asyncio.Event().wait
+    router = BackupRouter(local, cluster.targets, manager, Mock(connect=lambda _: connection), lambda: "local", Mock())
+    monkeypatch.setattr(cluster, "list_snapshots", router.list_snapshots)
+    monkeypatch.setattr(backups, "NODE_TIMEOUT", 0)
+
+    deployment = await cluster.annotate()
+    assert deployment.backed_up_volumes == ["shop_data"]
+    assert deployment.notes == ["failed to check backup target offsite for earlier backups on hung"]
 
 
 async def test_deploy_user_stays_the_caller_and_gets_no_reason(cluster: FakeCluster) -> None:

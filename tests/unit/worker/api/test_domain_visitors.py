@@ -5,6 +5,7 @@ from contextlib import suppress
 
 import pytest
 
+from tests.harness.virtual_time import VirtualTimeLoop
 from worker.api.domain.addresses import find_forwarded_address, parse_networks, read_proxy_header
 from worker.api.domain.connections import VisitorConnections, max_visitor_connections
 from worker.network.relay.listeners import build_proxy_protocol_header
@@ -72,6 +73,21 @@ async def test_largest_visitor_loses_its_newest_connections_to_others() -> None:
     await asyncio.gather(*greedy, *others)
     async with connections.hold("192.0.2.1"):
         pass
+
+
+def test_delayed_close_spares_later_connections() -> None:
+    async def scenario() -> None:
+        connections = VisitorConnections(4)
+        old = await connect(connections, "192.0.2.1")
+        connections.close_all(delay=2.0)
+        new = await connect(connections, "192.0.2.1")
+
+        await old
+        assert asyncio.get_running_loop().time() == pytest.approx(2.0)
+        assert not new.done()
+
+    with asyncio.Runner(loop_factory=lambda: VirtualTimeLoop(lambda: 0.0)) as runner:
+        runner.run(scenario())
 
 
 def test_small_server_accepts_fewer_connections(monkeypatch: pytest.MonkeyPatch) -> None:

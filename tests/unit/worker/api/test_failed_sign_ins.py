@@ -5,6 +5,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from common.api.anonymous_budget import source_of_address
 from common.errors import Unauthorized
 from worker.api.domain import failed_sign_ins
 from worker.api.domain.failed_sign_ins import (
@@ -13,7 +14,6 @@ from worker.api.domain.failed_sign_ins import (
     MAX_FAILURES_PER_SOURCE,
     FailedSignInLimit,
     ProviderQueue,
-    source_of_address,
 )
 
 

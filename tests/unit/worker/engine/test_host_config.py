@@ -151,11 +151,40 @@ def test_log_options_have_no_line_breaks(option: str) -> None:
         complete_log_config(config, DaemonSettings())
 
 
+@pytest.mark.parametrize(
+    ("options", "limits"),
+    [
+        ({}, LogRotationLimits(20 << 20, 5)),
+        ({"max-file": "2"}, LogRotationLimits(20 << 20, 2)),
+        ({"max-size": "1m"}, LogRotationLimits(1 << 20, 1)),
+        ({"max-size": "-1"}, LogRotationLimits(-1, 1)),
+    ],
+)
+def test_json_log_is_bounded_by_default_without_changing_its_config(
+    options: dict[str, str], limits: LogRotationLimits
+) -> None:
+    config = complete_log_config(LogConfig(config=options), DaemonSettings())
+    assert config == LogConfig(type="json-file", config=options)
+    assert log_rotation_limits(config) == limits
+
+
+def test_log_of_an_earlier_releases_container_stays_unbounded() -> None:
+    assert log_rotation_limits(LogConfig(type="json-file"), has_default_limits=False) == LogRotationLimits(-1, 1)
+
+
+def test_rotation_options_without_a_driver_limit_the_cache_of_a_forwarding_default() -> None:
+    options = {"max-size": "1m", "max-file": "3"}
+    settings = DaemonSettings(log_driver="syslog")
+    config = complete_log_config(LogConfig(config=options), settings)
+    assert (config.type, log_rotation_limits(config)) == ("syslog", LogRotationLimits(1 << 20, 3))
+    with pytest.raises(InvalidArgument, match="unknown log opt"):
+        complete_log_config(LogConfig(type="syslog", config=options), settings)
+
+
 def test_log_options() -> None:
     settings = DaemonSettings(log_driver="local")
     assert complete_log_config(LogConfig(), settings).type == "local"
     assert log_rotation_limits(LogConfig(type="local")) == LogRotationLimits(20 << 20, 5)
-    assert log_rotation_limits(LogConfig(type="json-file")) == LogRotationLimits(-1, 1)
     assert log_rotation_limits(
         LogConfig(type="json-file", config={"max-size": "10k", "max-file": "3"})
     ) == LogRotationLimits(10 << 10, 3)
@@ -185,7 +214,8 @@ def test_log_options() -> None:
     assert not is_log_readable(LogConfig(type="journald", config={"cache-disabled": "true"}))
     for config in (
         LogConfig(type="gelf"), LogConfig(type="syslog", config={"syslog-address": "ftp://x"}),
-        LogConfig(type="nope"), LogConfig(type="json-file", config={"nope": "1"}), LogConfig(type="json-file", config={"compress": "true"}),
+        LogConfig(type="nope"), LogConfig(type="json-file", config={"nope": "1"}),
+        LogConfig(type="json-file", config={"compress": "true", "max-file": "1"}),
         LogConfig(type="local", config={"max-size": "big"}), LogConfig(type="none", config={"max-size": "1k"}),
         LogConfig(type="local", config={"compress": "perhaps"}), LogConfig(type="json-file", config={"tag": "{{.Nope}}"}),
         LogConfig(type="json-file", config={"tag": "{{if}}"}), LogConfig(type="json-file", config={"env-regex": "("}),

@@ -15,7 +15,7 @@ _PIECES = st.binary(max_size=20) | st.sampled_from(
 
 def encode_frames(chunks: list[bytes]) -> bytes:
     encoder = SparseFrameEncoder()
-    return b"".join(map(encoder.encode, chunks)) + encoder.flush()
+    return b"".join(part for chunk in chunks for part in encoder.encode(chunk)) + encoder.flush()
 
 
 @given(st.lists(_PIECES, max_size=8))

@@ -19,6 +19,7 @@ from worker.images.tar.tarformat import (
     TarEntry,
     encode_tar_header,
     end_of_archive,
+    sum_block,
     tar_block_padding,
 )
 from worker.images.tar.tarread import TarByteReader, read_tar_entries
@@ -173,3 +174,8 @@ _NAMES = st.text(
 def test_any_file_round_trips(name: str, data: bytes, xattrs: dict[str, bytes]) -> None:
     entry = TarEntry(name, size=len(data), xattrs=xattrs)
     assert read_archive(build_archive([(entry, data)])) == [(entry, data)]
+
+
+@pytest.mark.parametrize("block", [bytes(512), b"\xff" * 512, bytes(range(256)) * 2])
+def test_block_sum_does_not_wrap(block: bytes) -> None:
+    assert sum_block(block) == sum(block)

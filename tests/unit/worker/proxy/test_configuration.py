@@ -39,6 +39,7 @@ def test_generated_files_match_the_expected_output() -> None:
         "pages/list": "",
         "routes": "www.example.com/ https://shop.example.com\nshop.example.com/ shop.example.com\n",
         "through": "",
+        "listers": "",
         "certificates/list": "certificates/shop.example.com.pem shop.example.com\n"
         "certificates/www.example.com.pem www.example.com\n",
         "trusted": "",

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from common.errors import InvalidArgument, Unsupported
+from common.errors import InvalidArgument, ShoalError, Unsupported
 from common.model.container import HostConfig
 from worker.engine.spec.security import parse_security
 from worker.runtime import apparmor
@@ -45,6 +45,27 @@ async def test_the_default_profile_replaces_an_older_one_once(kernel: Path, monk
     assert text.startswith("abi <abi/3.0>,\nprofile docker-default ")
     assert text.count("deny network alg,") == 1
     assert all(f"signal (receive) peer={runtime}," in text for runtime in ("runc", "crun"))
+
+
+async def test_refresh_gives_running_containers_the_rules_for_stacked_profiles(kernel: Path) -> None:
+    await apparmor.refresh_default_profile()
+    text = kernel.with_name("parsed").read_text()
+    for peer in ("*//&docker-default", "docker-default//&*"):
+        assert f'signal (send, receive) peer="{peer}",' in text
+        assert f'ptrace (read, readby, trace, tracedby) peer="{peer}",' in text
+
+
+async def test_refresh_loads_no_profile_that_is_not_in_use(kernel: Path) -> None:
+    kernel.write_text("")
+    await apparmor.refresh_default_profile()
+    assert not kernel.with_name("parsed").exists()
+
+
+async def test_failed_refresh_is_retried_by_the_next_container(kernel: Path) -> None:
+    kernel.with_name("apparmor_parser").write_text("#!/bin/sh\ncat >/dev/null; echo busy >&2; exit 1\n")
+    await apparmor.refresh_default_profile()
+    with pytest.raises(ShoalError, match="busy"):
+        await apparmor.ensure_apparmor_profile("docker-default")
 
 
 def test_containers_are_confined_unless_they_are_privileged(kernel: Path) -> None:

@@ -1,6 +1,6 @@
 """Tests the CRI log format: partial lines, torn records and tailing."""
 
-import os
+import asyncio
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -8,7 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from worker.runtime.cri import MAX_LINE_SIZE, CriLogParser, encode_cri_records, find_log_tail_offset
+from worker.runtime.cri import MAX_LINE_SIZE, CriLogParser, encode_cri_records
+from worker.runtime.inotify import Inotify
+from worker.runtime.logs import ContainerLog, LogReadScheduler
 
 TIME = b"2026-01-31T12:00:00.123456789+00:00"
 
@@ -76,22 +78,56 @@ def test_parsing_is_independent_of_chunk_boundaries(texts: list[bytes], size: in
     assert lines == [text + b"\n" for text in texts]
 
 
+async def read_tail(file: Path, lines: int) -> list[bytes]:
+    batches = ContainerLog(file, Inotify(), LogReadScheduler()).read_batches(tail=lines)
+    return [line.data async for batch in batches for line in batch]
+
+
 @pytest.mark.parametrize("lines", [0, 1, 2, 3, 5000, 9999, 10000, 12000])
-def test_the_tail_begins_at_a_line(tmp_path: Path, lines: int) -> None:
-    records = [record(b"line %d" % number) for number in range(10000)]
+async def test_the_tail_begins_at_a_line(tmp_path: Path, lines: int) -> None:
+    texts = [b"line %d" % number for number in range(10000)]
     file = tmp_path / "log"
-    file.write_bytes(b"".join(records))
-    with file.open("rb") as log_file:
-        start, missing = find_log_tail_offset(log_file.fileno(), lines)
-        rest = os.pread(log_file.fileno(), 10**8, start)
-    assert rest == b"".join(records[len(records) - min(lines, 10000) :])
-    assert missing == max(0, lines - 10000)
+    file.write_bytes(b"".join(map(record, texts)))
+    assert await read_tail(file, lines) == [text + b"\n" for text in texts[max(len(texts) - lines, 0) :]]
 
 
-def test_the_tail_counts_joined_lines(tmp_path: Path) -> None:
+async def test_the_tail_counts_joined_lines(tmp_path: Path) -> None:
     file = tmp_path / "log"
     file.write_bytes(record(b"1") + record(b"2a", b"P") + record(b"2b") + record(b"3", b"P"))
-    with file.open("rb") as log_file:
-        last_one, last_two = (find_log_tail_offset(log_file.fileno(), count)[0] for count in (1, 2))
-    assert file.read_bytes()[last_one:] == record(b"3", b"P")
-    assert file.read_bytes()[last_two:].startswith(record(b"2a", b"P"))
+    assert await read_tail(file, 1) == [b"3"]
+    assert await read_tail(file, 2) == [b"2a2b\n", b"3"]
+
+
+async def test_carriage_return_ends_no_line_of_the_tail(tmp_path: Path) -> None:
+    file = tmp_path / "log"
+    file.write_bytes(record(b"first") + record(b"start") + record(b"10%\r50% of F\rdownload failed"))
+    assert await read_tail(file, 1) == [b"10%\r50% of F\rdownload failed\n"]
+    assert await read_tail(file, 2) == [b"start\n", b"10%\r50% of F\rdownload failed\n"]
+
+
+async def test_line_that_spans_two_files_counts_once(tmp_path: Path) -> None:
+    (tmp_path / "log.1").write_bytes(record(b"1") + record(b"2") + record(b"3a", b"P"))
+    file = tmp_path / "log"
+    file.write_bytes(record(b"3b"))
+    assert await read_tail(file, 1) == [b"3a3b\n"]
+    assert await read_tail(file, 2) == [b"2\n", b"3a3b\n"]
+
+
+async def test_the_tail_skips_a_hole_in_the_file(tmp_path: Path) -> None:
+    file = tmp_path / "log"
+    file.write_bytes(record(b"1") + bytes(1 << 20) + b"\n" + record(b"2"))
+    assert await read_tail(file, 2) == [b"1\n", b"2\n"]
+
+
+async def test_event_loop_runs_while_the_tail_of_a_long_line_is_searched(tmp_path: Path) -> None:
+    file = tmp_path / "log"
+    file.write_bytes(record(b"\r" + b"#" * 8000, b"P") * 1000)
+    batches = ContainerLog(file, Inotify(), LogReadScheduler()).read_batches(tail=1)
+    first_batch = asyncio.ensure_future(anext(batches))
+    iterations = 0
+    while not first_batch.done():
+        iterations += 1
+        await asyncio.sleep(0)
+    assert iterations > 20
+    lines = first_batch.result() + [line async for batch in batches for line in batch]
+    assert sum(len(line.data) for line in lines) == 8001 * 1000

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import InvalidArgument
+from tests.harness.cri_records import encode, parse
 from worker.runtime.cri import CriLogParser
 from worker.runtime.log_search import SEARCH_BLOCK_SIZE, LogPattern, MatchingLineParser
 
@@ -20,18 +21,6 @@ TEXTS = st.lists(st.sampled_from(FRAGMENTS), max_size=4)
 RECORDS = st.lists(
     st.tuples(st.sampled_from([b"stdout", b"stderr"]), st.sampled_from([b"F", b"F", b"P"]), TEXTS), max_size=12
 )
-
-
-def encode(records) -> bytes:
-    return b"".join(
-        b"2026-01-01T00:00:00.%09d+00:00 %s %s %s\n" % (number, stream, flag, b"".join(text))
-        for number, (stream, flag, text) in enumerate(records)
-    )
-
-
-def parse(parser: CriLogParser, data: bytes, block_size: int) -> list:
-    blocks = (data[start : start + block_size] for start in range(0, len(data), block_size))
-    return [line for block in blocks for line in parser.feed(block)] + parser.flush()
 
 
 @given(RECORDS, st.integers(1, 600))

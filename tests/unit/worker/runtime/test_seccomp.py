@@ -1,13 +1,18 @@
 """Tests seccomp profiles: conditional rules, the default allowlist and invalid input."""
 
 import json
+import socket
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from common.errors import InvalidArgument
 from worker.runtime.capabilities import DEFAULT_CAPABILITIES
 from worker.runtime.seccomp import default_seccomp_profile, parse_seccomp_profile, resolve_seccomp_profile
+from worker.runtime.seccomp_cache import SeccompCache
 
 
 def resolved(*capabilities: str, profile: Any = None, kernel: str = "6.1.0", machine: str = "x86_64") -> dict[str, Any]:
@@ -82,13 +87,39 @@ def test_default_allowlist_has_no_duplicates() -> None:
     assert sorted(set(names)) == sorted(names)
 
 
-def test_af_alg_and_af_vsock_sockets_are_denied() -> None:
-    """AF_ALG is 38 and AF_VSOCK is 40."""
-    compare = {"SCMP_CMP_LT": int.__lt__, "SCMP_CMP_EQ": int.__eq__, "SCMP_CMP_GT": int.__gt__}
-    rules = [rule["args"][0] for rule in resolved()["syscalls"] if rule["names"] == ["socket"]]
-    denied = [n for n in range(60) if not any(compare[rule["op"]](n, rule["value"]) for rule in rules)]
-    assert denied == [38, 40]
-    assert "socket" not in allowed_syscalls(resolved())
+def allowed_families(syscall: str) -> set[int]:
+    assert syscall not in allowed_syscalls(resolved())
+    compare = {"SCMP_CMP_LT": int.__lt__, "SCMP_CMP_EQ": int.__eq__}
+    rules = [rule["args"][0] for rule in resolved()["syscalls"] if rule["names"] == [syscall]]
+    return {family for family in range(64) if any(compare[rule["op"]](family, rule["value"]) for rule in rules)}
+
+
+def test_obsolete_risky_and_unknown_socket_families_are_denied() -> None:
+    obsolete = {3, 4, 5, 6, 11, 12, 19, 20, 23, 25, 34, 37}
+    denied = {*obsolete, socket.AF_ALG, socket.AF_VSOCK, *range(46, 64)}
+    assert allowed_families("socket") == {*range(64)} - denied
+
+
+def test_socket_pairs_are_limited_to_unix_and_tipc() -> None:
+    assert allowed_families("socketpair") == {socket.AF_UNIX, socket.AF_TIPC}
+
+
+def test_security_module_calls_need_sys_admin() -> None:
+    calls = {"lsm_get_self_attr", "lsm_list_modules", "lsm_set_self_attr"}
+    assert calls.isdisjoint(allowed_syscalls(resolved()))
+    assert calls <= allowed_syscalls(resolved("CAP_SYS_ADMIN"))
+
+
+async def test_cached_filter_is_reused_only_for_the_same_rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    compile_filter = AsyncMock(side_effect=[b"before", b"after"])
+    monkeypatch.setattr(SeccompCache, "_compile", compile_filter)
+    settings: Any = SimpleNamespace(root=tmp_path, state=tmp_path)
+    runtime: Any = SimpleNamespace(name="crun", version="1.21", is_crun=True)
+    earlier = resolved() | {"syscalls": resolved()["syscalls"][:1]}
+
+    configs = [await SeccompCache(settings, runtime).resolve(profile) for profile in (earlier, resolved(), resolved())]
+    assert configs[0] != configs[1] == configs[2]
+    assert compile_filter.await_count == 2
 
 
 @pytest.mark.parametrize("machine", ["armv7l", "loongarch64", "i686"])

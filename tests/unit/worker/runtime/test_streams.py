@@ -37,3 +37,14 @@ async def test_output_that_arrives_together_with_the_end_is_not_lost() -> None:
         streams = ConmonAttachSocket(connection)
         assert await streams.read() == (1, b"last rows")
         assert await streams.read() is None
+
+
+async def test_consecutive_packets_of_one_stream_are_read_together() -> None:
+    ours, monitor = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with ours:
+        with monitor:
+            for packet in (b"\x02a", b"\x02b", b"\x03c", b"\x02d"):
+                monitor.send(packet)
+        ours.setblocking(False)
+        streams = ConmonAttachSocket(ours)
+        assert [await streams.read() for _ in range(4)] == [(1, b"ab"), (2, b"c"), (1, b"d"), None]

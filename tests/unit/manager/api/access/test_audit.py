@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from common.auth.caller import Caller, caller_headers, current_caller, set_caller
 from common.model import Node, NodeDescription
+from common.protocol import access_audit
+from common.protocol.access_audit import Access, AccessReport, UserAccess
 from manager.store.base import DeleteObject, PutObject
 from tests.unit.manager.api.api import Api
 
@@ -155,6 +157,16 @@ async def test_invalid_or_unauthorized_query_is_rejected(manager: Api) -> None:
     status, message = await manager.expect_error("GET", AUDIT, since="yesterday")
     assert (status, "invalid time 'yesterday'" in message) == (400, True)
     assert (await manager.expect_error("GET", AUDIT, headers=headers_for_user("vera", "viewer")))[0] == 403
+
+
+async def test_delayed_access_has_its_own_time(manager: Api) -> None:
+    access = Access(action="exec", kind="container", name="web.1", detail="psql")
+    reported = UserAccess(access=access, at=86400, user="anna", role="admin", address="", request="POST /exec")
+    assert (await manager.call("POST", access_audit.PATH, AccessReport(accesses=[reported])))[0] == 204
+
+    (record,) = await read_audit_log(manager, until="90000")
+    assert (record["User"], record["Time"]) == ("anna", "1970-01-02T00:00:00.000000Z")
+    assert record["Objects"] == [{"Kind": "container", "ID": "", "Name": "web.1", "Action": "exec", "Fields": ["psql"]}]
 
 
 async def test_new_records_are_streamed(manager: Api) -> None:

@@ -95,7 +95,7 @@ def test_every_stored_kind_has_a_visibility_rule() -> None:
     rows = {row.name.partition(" ")[0]: row for row in role_permissions.KIND_PERMISSIONS}
     rows |= {"webcertificates": rows["web"], "volumehomes": rows["volumes"], "backuptargets": rows["backups"]}
     rows |= {"registryaccounts": rows["registry"], "receivers": rows["notification"], "slotpins": rows["pins"]}
-    rows |= {"previewgroups": rows["preview"]}
+    rows |= {"previewgroups": rows["preview"], "listedhostnames": rows["web"]}
     empty_view = MagicMock()
     empty_view.find.return_value = []
     for kind in KINDS:

@@ -120,6 +120,7 @@ async def test_paths_accept_objects_of_the_users_own_stack(cluster: TwoStackClus
                 "declares no route",
                 "build it again",
                 "has no task",
+                "cannot upgrade service",
             )
             is_conflict = any(text in reply for text in conflicts)
             is_removed = "no such service in stack shop" in reply  # by an earlier DELETE route

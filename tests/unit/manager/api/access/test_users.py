@@ -136,3 +136,30 @@ async def test_a_user_has_several_tokens_each_with_a_name(api: Api) -> None:
     ):
         actual_status, message = await api.expect_error(method, f"{PATH}/ci/tokens{path}", body)
         assert (actual_status, expected in message) == (status, True), message
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"), [("DELETE", "ann", None), ("POST", "ann/update", {"Role": "view"})]
+)
+async def test_last_admin_loses_the_role_only_with_force(api: Api, method: str, path: str, body: object) -> None:
+    await api.post(PATH, {"Name": "ann", "Role": "admin"})
+    await api.post(PATH, {"Name": "viewer", "Role": "view"})
+    await api.post(PATH, {"Name": "former", "Role": "admin"})
+    (token,) = await api.get(f"{PATH}/former/tokens")
+    await api.call("DELETE", f"{PATH}/former/tokens/{token['ID']}")
+
+    status, message = await api.expect_error(method, f"{PATH}/{path}", body)
+    assert (status, message.startswith("Without ann, no admin can sign in")) == (409, True)
+    assert _user(api, "ann").spec.role == "admin"
+
+    assert (await api.call(method, f"{PATH}/{path}", body, force="1"))[0] < 300
+
+
+async def test_admin_is_removed_while_another_remains(api: Api) -> None:
+    for name in ("ann", "bob"):
+        await api.post(PATH, {"Name": name, "Role": "admin"})
+
+    assert (await api.get(f"{PATH}/ann", dependents="1"))["Stops"] == []
+    (stop,) = (await api.get(f"{PATH}/ann", dependents="1", **{"with": "bob"}))["Stops"]
+    assert stop.startswith("Without ann, bob,")
+    assert (await api.call("DELETE", f"{PATH}/ann"))[0] == 204

@@ -219,3 +219,10 @@ async def test_credential_status_appears_in_plans_services_and_events(manager: A
     assert event["Type"] == "registry"
     assert event["Actor"]["Attributes"] == {"name": REGISTRY_HOST, "state.old": "ok", "state.new": "failing"}
     assert [*events_for_store_change(ObjectChange(good, replace(good, sealed=b"renewed")))] == []
+
+
+async def test_creation_does_not_replace_credentials(manager: Api) -> None:
+    await manager.post(f"{PATH}?create=1", CREDENTIALS)
+    status, _ = await manager.expect_error("POST", f"{PATH}?create=1", CREDENTIALS | {"Username": "other"})
+    assert status == 409
+    assert [each["Spec"]["Username"] for each in await manager.get(PATH)] == ["robot"]

@@ -618,6 +618,10 @@ async def test_the_list_is_filtered_and_counted(manager: Api) -> None:
     [web] = await manager.get("/services", status="true", filters='{"name":["web"]}')
     assert (web["Health"]["State"], web["Health"]["Wanted"]) == ("troubled", 2)
 
+    for_docker = await manager.get("/services", status="true", headers={"User-Agent": "Docker-Client/28.2.2 (linux)"})
+    assert {service["Spec"]["Name"]: service["ServiceStatus"] for service in for_docker} == counted
+    assert not any("Health" in service for service in for_docker)
+
 
 async def test_services_are_found_by_what_they_use(manager: Api) -> None:
     secret = (await manager.post("/secrets/create", {"Name": "key", "Data": "eA=="}))["ID"]

@@ -33,7 +33,7 @@ def repository(manager: Api) -> FakeRepository:
 async def leader(manager: Api, repository: FakeRepository) -> GitOpsHarness:
     harness = GitOpsHarness(manager, repository)
     await manager.call("POST", f"{PATH}/variables", {"Set": {"DATA": "/srv", "KEPT": "1"}})
-    await enable_sync(manager)
+    await enable_sync(manager, Role=ADMIN)
     await harness.poll()
     return harness
 
@@ -116,7 +116,7 @@ async def test_failed_builds_do_not_outdate_a_review_and_approval_retries_them(
     repository.web = {"image": "web:2", "privileged": True}
     await leader.poll(60)
     (finding,) = stack_findings(manager.store.view(), leader.stack)
-    assert finding.deploy_problem == ("build_failed", 2, repository.commit, "alice", "")
+    assert finding.deploy_problem == ("build_failed", 2, repository.commit, "alice", "", "")
 
     assert await approve(manager, review) == 200
     await leader.poll(60)

@@ -45,7 +45,7 @@ async def test_one_transaction_stores_everything(manager: Api) -> None:
         "MODE": "production",
     }
     assert stored["IsStrict"]
-    assert (await manager.get(PATH))["Follow"] == {"URL": URL}
+    assert (await manager.get(PATH))["Follow"] == {"URL": URL, "Role": "deploy"}
 
 
 async def test_dry_run_only_reads_the_files(manager: Api) -> None:

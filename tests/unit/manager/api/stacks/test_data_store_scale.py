@@ -78,7 +78,7 @@ async def test_direct_scaling_is_refused(manager: Api) -> None:
 
 async def test_deployed_count_keeps_deploying_and_rolling_back(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as earlier_release:
-        earlier_release.setattr("manager.validation.data_store_scale.is_data_store", lambda _: False)
+        earlier_release.setattr("manager.validation.data_store_scale.is_data_server", lambda _: False)
         await deploy(manager, database(), volumes=VOLUMES)
 
     await deploy(manager, database(image="postgres:18"), volumes=VOLUMES)
@@ -97,7 +97,7 @@ async def test_refusal_of_a_host_path_suggests_a_read_only_mount(manager: Api) -
 
 async def test_deployed_count_returns_from_zero(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as earlier_release:
-        earlier_release.setattr("manager.validation.data_store_scale.is_data_store", lambda _: False)
+        earlier_release.setattr("manager.validation.data_store_scale.is_data_server", lambda _: False)
         await deploy(manager, database(scale=3), volumes=VOLUMES)
 
     await scale(manager, 0)

@@ -104,3 +104,19 @@ async def test_ambiguous_file_name_is_an_error_of_the_target_field(manager: Api)
     async with manager.client.post(PREVIEW, json=upload(b"A=2", FileName="app.env")) as response:
         assert "could stand in for api/app.env or web/app.env" in await response.text()
         assert response.headers["Shoal-Error-Field"] == "As"
+
+
+async def test_pasted_values_of_an_env_file_must_name_it(manager: Api) -> None:
+    await manager.call("POST", IMPORT, upload(b"KEY=old", As="app.env"))
+    unique = f"{IMPORT}?unique=1"
+    async with manager.client.post(unique, json=upload(b"KEY=new")) as response:
+        assert "KEY is already a variable of app.env" in await response.text()
+        assert response.headers["Shoal-Error-Field"] == "As"
+
+    assert (await manager.post(unique, upload(b"OTHER=1")))["Added"] == ["OTHER"]
+    assert (await manager.post(unique, upload(b"KEY=new", As=".env")))["Added"] == ["KEY"]
+
+
+async def test_script_can_add_a_project_variable_that_an_env_file_also_has(manager: Api) -> None:
+    await manager.call("POST", IMPORT, upload(b"KEY=1", As="app.env"))
+    assert (await manager.post(IMPORT, upload(b"KEY=1", FileName="production.env")))["Added"] == ["KEY"]

@@ -335,7 +335,7 @@ async def test_deploy_users_change_restricts_commits_until_an_admin_approves(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository, change: str
 ) -> None:
     await manager.call("POST", f"{PATH}/variables", {"Set": {"DATA": "/srv"}})
-    await enable_sync(manager)
+    await enable_sync(manager, Role="admin")
     await leader.poll()
     await post_as_alice(manager, *USER_CHANGES[change])
 
@@ -394,7 +394,7 @@ async def test_advice_for_a_changed_host_key_names_the_user_and_fits_into_status
 async def test_strict_setting_neither_restricts_commits_nor_ends_with_an_approval(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
-    await enable_sync(manager)
+    await enable_sync(manager, Role="admin")
     for path in ("/strict?enabled=false", "/strict"):
         await post_as_alice(manager, path)
     assert not manager.store.view().count(StackVariables)
@@ -450,7 +450,7 @@ async def test_variables_from_before_the_follow_restrict_commits(
 async def test_deploy_users_rollback_and_sync_keep_the_admin_role(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
-    await enable_sync(manager)
+    await enable_sync(manager, Role="admin")
     await leader.poll()
     repository.commit = "2" * 40
     repository.web = {"image": "web:2"}
@@ -464,7 +464,7 @@ async def test_deploy_users_rollback_and_sync_keep_the_admin_role(
 async def test_admin_build_cannot_deploy_after_a_deploy_users_change(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
-    await enable_sync(manager)
+    await enable_sync(manager, Role="admin")
     repository.responsive.clear()
     poll = asyncio.create_task(leader.poll())
     await eventually(lambda: bool(repository.builds))
@@ -513,7 +513,7 @@ async def test_stated_role_is_that_of_the_builds(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
     for role in ("admin", "deploy"):
-        await enable_sync(manager)
+        await enable_sync(manager, Role="admin")
         await leader.poll(60)
         assert (await manager.get(PATH))["CommitRole"]["Role"] == repository.builds[-1].caller.role == role
         await manager.call("POST", f"{PATH}/variables", {"Set": {"MODE": role}}, forwarded_headers(ALICE))

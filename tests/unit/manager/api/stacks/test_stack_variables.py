@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common.auth.caller import Caller
 from common.model import StackVariables
 from manager.store.base import PutObject
-from tests.harness.api_requests import ALICE, BOB, forwarded_headers
+from tests.harness.api_requests import ALICE, BOB, STACKS, deploy_request, forwarded_headers, project
 from tests.unit.manager.api.api import Api
 
 PATH = "/shoal/v1/cluster/stacks/shop/variables"
@@ -54,3 +54,43 @@ async def test_concurrent_updates_are_all_kept(manager: Api) -> None:
     assert [*await manager.get(f"{PATH}/values")] == ["A", "B", "C"]
     await manager.call("POST", PATH, {"Unset": [*"ABC"]})
     assert not manager.store.view().count(StackVariables)
+
+
+async def test_only_one_of_two_concurrent_creations_succeeds(manager: Api) -> None:
+    creations = (manager.call("POST", f"{PATH}?create=1", {"Set": {"KEY": value}}) for value in "12")
+    statuses = [status for status, _ in await asyncio.gather(*creations)]
+    assert sorted(statuses) == [204, 409]
+    assert await manager.get(f"{PATH}/values") == {"KEY": "12"[statuses.index(204)]}
+
+
+async def test_creation_does_not_replace_a_variable_of_an_env_file(manager: Api) -> None:
+    await manager.call("POST", PATH, {"Set": {"KEY": "1"}, "File": "app.env"})
+    for name in ("KEY", "app.env:KEY"):
+        assert (await manager.expect_error("POST", f"{PATH}?create=1", {"Set": {name: "2"}}))[0] == 409
+
+
+async def test_variables_of_a_removed_stack_are_listed_for_its_users(manager: Api) -> None:
+    undeployed = "/shoal/v1/cluster/undeployed-variables"
+    await manager.call("POST", PATH, {"Set": {"KEY": "1"}})
+    await manager.post(f"{STACKS}/shop", deploy_request(project(web={})))
+    assert await manager.get(undeployed) == []
+
+    await manager.call("DELETE", f"{STACKS}/shop")
+    assert await manager.call("GET", undeployed, None, forwarded_headers(ALICE)) == (
+        200,
+        [{"Stack": "shop", "Count": 1}],
+    )
+    assert await manager.call("GET", undeployed, None, forwarded_headers(BOB)) == (200, [])
+
+
+async def test_removal_of_undeployed_variables_fails_once_the_stack_is_deployed(manager: Api) -> None:
+    removal = ("POST", f"{PATH}?undeployed=1", {"Unset": ["KEY"]})
+    await manager.call("POST", PATH, {"Set": {"KEY": "1"}})
+    await manager.post(f"{STACKS}/shop", deploy_request(project(web={})))
+    status, _ = await manager.expect_error(*removal)
+    assert status == 409
+    assert await manager.get(f"{PATH}/values") == {"KEY": "1"}
+
+    await manager.call("DELETE", f"{STACKS}/shop")
+    await manager.call(*removal)
+    assert await manager.get(PATH) == []

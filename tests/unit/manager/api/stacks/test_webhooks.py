@@ -149,7 +149,7 @@ async def test_stalled_body_times_out(
         yield b"{"
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(unauthenticated, "UNAUTHENTICATED_TIMEOUT", 0.01)
+    monkeypatch.setattr(unauthenticated, "BODY_TIMEOUT", 0.01)
     status, text = await call(git_server, sign(secret), stall())
     assert status == 400
     assert "timed out" in text

@@ -119,7 +119,7 @@ async def test_idle_poll_checks_a_constant_number_of_subjects(manager: Api, monk
     tracker.current_alerts()
 
     checked: list[object] = []
-    monkeypatch.setattr(Finder, "check_subject", lambda _, subject: checked.append(subject))
+    monkeypatch.setattr(Finder, "check_subject", lambda _, subject: checked.append(subject) or [])
     tracker.current_alerts()
     assert len(checked) == active_alerts.SWEEP_SIZE
 

@@ -22,6 +22,8 @@ from common.model import (
     WebCertificate,
     WebCertificateSpec,
 )
+from common.model.disk_consumer import CONTAINER, LOG, VOLUME, DiskConsumer
+from common.model.node import NodeCheckFailure
 from common.model.service import JobRun
 from common.model.task import UNHEALTHY_ERROR, ClosedPorts, NetworkUse
 from common.model.volume_placement import BackupSchedule, VolumePlacementSpec
@@ -288,6 +290,44 @@ async def test_low_disk_of_a_stacks_node_is_a_notice_until_it_is_full(manager: A
     await describe_disk(manager, NODE, disk_full=True)
     await assert_verdict(manager, "error", "a disk of this node is full")
     assert (await manager.get(PATH, stack="shop"))["Notices"] == []
+
+
+@pytest.mark.parametrize(
+    ("consumer", "text", "command"),
+    [
+        (
+            DiskConsumer(kind=CONTAINER, name="blog_web.1.x", service="blog_web", size=2 * 10**9),
+            "container blog_web.1.x of service blog_web, with about 2GB",
+            "`shoal container rm -f blog_web.1.x`",
+        ),
+        (
+            DiskConsumer(kind=LOG, name="blog", path="/data dir/x-json.log", size=10**9),
+            "the log of container blog, with about 1GB",
+            "`truncate -s 0 '/data dir/x-json.log'*`",
+        ),
+        (
+            DiskConsumer(kind=VOLUME, name="blog_data", service="blog_db", files=120_000),
+            "volume blog_data of service blog_db, with about 120,000 files",
+            "`shoal volume move blog_data NODE`",
+        ),
+    ],
+)
+async def test_one_finding_names_what_fills_the_disk(
+    manager: Api, consumer: DiskConsumer, text: str, command: str
+) -> None:
+    await deploy(manager)
+    probe = NodeCheckFailure(topic="disk", level="error", text="the file system of /data has only 0.0% free space")
+    await describe_disk(
+        manager, NODE, disk_pressure=True, disk_full=True, largest_disk_consumer=consumer, failed_checks=[probe]
+    )
+    for status in (await manager.get(PATH), await manager.get(PATH, stack="shop")):
+        (problem,) = (each for each in status["Problems"] if each["Check"] == "disk")
+        assert text in problem["Text"]
+        assert command in problem["Remedy"]
+
+    _, own = await manager.call("GET", PATH, headers=forwarded_headers(Caller("alice", "deploy", ("shop",))))
+    assert "is full" in str(own)
+    assert "blog" not in str(own)
 
 
 async def test_read_only_disk_of_a_stacks_node_is_an_error(manager: Api) -> None:

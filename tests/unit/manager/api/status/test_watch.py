@@ -33,8 +33,8 @@ class WatchReader:
 
 
 @asynccontextmanager
-async def open_watch(manager: Api) -> AsyncIterator[WatchReader]:
-    async with manager.client.get(watch.PATH, timeout=ClientTimeout(total=30)) as response:
+async def open_watch(manager: Api, query: str = "") -> AsyncIterator[WatchReader]:
+    async with manager.client.get(watch.PATH + query, timeout=ClientTimeout(total=30)) as response:
         assert response.status == 200
         yield WatchReader(response.content)
 
@@ -85,6 +85,7 @@ async def test_first_line_is_a_full_snapshot(manager: Api) -> None:
         "next": 0,
         "port_problem": "",
         "restarts": None,
+        "memory_kills": None,
         "host_ports": [],
         "excused": False,
         "created": 0,
@@ -174,3 +175,18 @@ async def test_node_problem_is_streamed_with_its_reason(manager: Api, monkeypatc
         await manager.store.commit([PutObject(replace(node, description=description))])
         summary = await lines.until("nodes", id=NODE)
         assert f"port 80/tcp on node {NODE} is in use by another process" in summary["reason"]
+
+
+async def test_other_objects_are_named_by_kind_only_on_request(manager: Api) -> None:
+    async with open_watch(manager, "?kinds=1") as lines, open_watch(manager) as plain_lines:
+        await lines.next()
+        await plain_lines.next()
+        await manager.call("POST", f"{STACKS}/shop/variables", {"Set": {"TOKEN": "value"}})
+        assert await lines.next() == {
+            "type": "change",
+            "revision": manager.store.view().revision,
+            "kinds": ["variables"],
+        }
+
+        await create(manager)
+        assert (await plain_lines.next()).keys() == {"type", "revision", "services"}

@@ -7,7 +7,8 @@ import pytest
 from common.auth import caller
 from common.auth.caller import DEPLOY, Caller
 from common.model import Node, Service
-from common.protocol.wire import LoadReport, NotableRequest, RouteSample
+from common.model.node import EngineDescription, NodeDescription
+from common.protocol.wire import LoadReport, NotableRequest, RequestFilter, RouteSample
 from manager.api.status.web_history import HISTORY_PATH, REQUESTS_PATH
 from manager.dispatcher.remote.managers import LoadRequests
 from manager.store.base import PutObject
@@ -75,3 +76,57 @@ async def test_deploy_user_reads_no_path_of_another_stack(manager: Api) -> None:
     assert [each["Path"] for each in listing["Requests"]] == ["/shop_web"]
     for path in (HISTORY_PATH, REQUESTS_PATH):
         assert (await manager.expect_error("GET", path, headers=headers, route="bank.internal"))[0] == 404
+
+
+async def test_equal_requests_of_several_nodes_are_counted_together(
+    manager: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def query_loads(requests: LoadRequests) -> dict[str, LoadReport]:
+        assert requests["a"].notable_filter == RequestFilter(since=5, path="/cart", statuses=("500", "4xx"))
+        fields = {
+            "route": ROUTE,
+            "method": "GET",
+            "path": "/cart",
+            "status": 500,
+            "seconds": 0,
+            "cause": "",
+            "service_id": "",
+        }
+        return {
+            node: LoadReport(id="", at=0, notable=[NotableRequest(at=count * 60, count=count, **fields)])
+            for node, count in (("a", 2), ("b", 7))
+        }
+
+    monkeypatch.setattr(manager.context.dispatcher, "query_loads", query_loads)
+    listing = await manager.get(REQUESTS_PATH, since="5", prefix="/cart", status="500,4XX")
+    [row] = listing["Requests"]
+    assert (listing["Total"], row["Count"], row["Node"]) == (9, 9, "b")
+    assert (row["FirstTime"][11:16], row["Time"][11:16]) == ("00:02", "00:07")
+
+
+@pytest.mark.parametrize(
+    ("query", "message"),
+    [
+        ({"status": "50"}, "such as 502"),
+        ({"prefix": "cart"}, "as in /api"),
+        ({"prefix": "/cart?id=1"}, "without a query"),
+        ({"since": "1h", "until": "2h"}, "swap since and until"),
+        ({"since": "soon"}, "soon"),
+    ],
+)
+async def test_invalid_filter_is_rejected(manager: Api, query: dict[str, str], message: str) -> None:
+    status, reason = await manager.expect_error("GET", REQUESTS_PATH, **query)
+    assert (status, message in reason) == (400, True)
+
+
+@pytest.mark.parametrize(
+    ("path", "query"),
+    [(REQUESTS_PATH, {"status": "500"}), ("/shoal/v1/cluster/logs", {"stdout": "1", "grep": "x", "before": "2"})],
+)
+async def test_search_that_an_older_node_would_ignore_is_refused(
+    manager: Api, path: str, query: dict[str, str]
+) -> None:
+    description = NodeDescription(hostname="old", engine=EngineDescription(engine_version="28.0.0+shoal.0.8.0"))
+    await manager.store.commit([PutObject(Node(id="d", description=description))])
+    status, reason = await manager.expect_error("GET", path, **query)
+    assert (status, "an older release runs on old" in reason) == (409, True)

@@ -5,9 +5,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from common.auth.caller import DEPLOY, Caller
 from common.model import Node, NodeDescription
 from manager.findings.advice import advice_findings
 from manager.store.base import PutObject
+from tests.harness.api_requests import forwarded_headers
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.deploys import deploy
 from worker.agent.volumes.docker_volumes import list_docker_volumes
@@ -35,6 +37,17 @@ async def test_deploy_warns_only_about_its_own_volumes(manager: Api) -> None:
 
     assert WARNING in str(await deploy(manager, SERVICES, volumes={"data": {}}))
     assert "Docker" not in str(await deploy(manager, SERVICES, "blog", volumes={"data": {}}))
+
+
+@pytest.mark.parametrize("is_repository", [False, True])
+async def test_confined_commit_gets_the_warning_unlike_a_deploy_user(manager: Api, is_repository: bool) -> None:
+    await add_node(manager, [])
+    project = {"services": {"db": {"image": "db:1", **SERVICES["db"]}}, "volumes": {"data": {}}}
+    headers = forwarded_headers(Caller("ci", DEPLOY, ("shop",), is_repository=is_repository))
+
+    plan = await manager.post("/shoal/v1/cluster/stacks/shop", {"Project": project}, headers)
+
+    assert (WARNING in str(plan)) == is_repository
 
 
 async def test_dockers_client_gets_the_warning(manager: Api) -> None:

@@ -47,8 +47,8 @@ async def test_list_shows_primary_nodes_and_services_of_each_volume(manager: Api
     await manager.store.commit([PutObject(replace(node, description=description))])
     await manager.settle()
     blog, shop = await manager.get(PATH)
-    nodes = [{"Name": NODE, "State": node.status.state}]
-    assert shop == {"Name": "shop_data", "Home": shop["Home"], "Nodes": nodes, "Services": ["shop_db"]}
+    nodes = [{"ID": NODE, "Name": NODE, "State": node.status.state}]
+    assert shop == {"Name": "shop_data", "Home": shop["Home"], "Nodes": nodes, "Services": ["shop_db"], "Removing": []}
     assert (blog["Name"], blog["Home"], blog["Services"]) == ("blog_data", "", [])
     status, visible = await manager.call("GET", PATH, headers=forwarded_headers(ALICE))
     assert (status, [volume["Name"] for volume in visible]) == (200, ["shop_data"])
@@ -79,6 +79,15 @@ async def add_replicated_volume(manager: Api) -> None:
         states=states,
     )
     await manager.store.commit([*map(PutObject, nodes), PutObject(placement)])
+
+
+@pytest.mark.parametrize("change", [{"replicas": []}, {"epoch": 99}])
+async def test_replica_that_the_status_does_not_count_is_listed_as_outdated(manager: Api, change: dict) -> None:
+    await add_replicated_volume(manager)
+    (placement,) = manager.store.view().all(VolumePlacement)
+    await manager.store.commit([PutObject(replace(placement, **change))])
+    (listed,) = await manager.get(PATH)
+    assert [(replica["Node"], replica.get("Outdated")) for replica in listed["Copies"]] == [("host2", True)]
 
 
 async def test_list_shows_size_replicas_and_preserved_data(manager: Api) -> None:

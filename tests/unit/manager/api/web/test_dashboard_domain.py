@@ -227,6 +227,13 @@ async def test_deploy_user_cannot_use_the_network_of_the_host(manager: Api) -> N
         assert (await entry_points.create(manager, ALICE, {}, spec))[0] in (400, 403)
 
 
+async def test_only_an_admin_can_publish_the_port_of_the_disabled_tcp_api(manager: Api) -> None:
+    status, body = await entry_points.create(manager, ALICE, {}, shop_spec(**publish(2376)))
+    assert status == 403
+    assert "reserved for the cluster's TCP API" in body["message"]
+    assert (await entry_points.create(manager, ADMIN, {}, shop_spec(**publish(2376))))[0] == 201
+
+
 async def test_wildcard_is_allowed_with_warnings(manager: Api) -> None:
     await create_and_settle(manager, Web=[{"Host": "*.example.com", "TLS": "passthrough"}])
     spec = WebCertificateSpec(name="*.example.com", names=["*.example.com"])

@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import (
+    Cluster,
     Node,
     Secret,
     SecretSpec,
@@ -168,6 +169,19 @@ async def test_node_errors_are_reported_only_for_their_route(manager: Api) -> No
     assert "haproxy_config was rejected: unknown keyword 'no'" in errors["bad"]
     assert "the route is disabled" in errors["bad"]
     assert not any("haproxy_config" in error or "disabled" in error for error in errors["good"])
+
+
+async def test_status_names_the_route_that_is_at_its_share(manager: Api) -> None:
+    await create(manager, "shop", Web=[SHOP])
+    await create(manager, "chat", Web=[{"Host": "chat.example.com"}])
+    node = next(iter(manager.store.view().all(Node)))
+    description = replace(node.description, routes_at_share=["chat.example.com"])
+    await manager.store.commit([PutObject(replace(node, description=description))])
+
+    problems = {route["Service"]: " ".join(route["Troubles"]) for route in await manager.get(PATH)}
+    assert "full share" in problems["chat"]
+    assert "full share" not in problems["shop"]
+    assert "chat.example.com: the route holds its full share" in str(await manager.get("/shoal/v1/cluster/status"))
 
 
 async def test_only_the_first_route_or_port_replaces_tasks(manager: Api) -> None:
@@ -445,6 +459,45 @@ async def test_expiring_client_ca_is_reported_unless_it_has_a_successor(manager:
     assert finding.text == "the certificate of client CA old expires in 3 hours"
 
 
+async def test_trusted_headers_are_stored_in_their_usual_spelling(manager: Api) -> None:
+    await manager.call("POST", f"{PATH}/settings", {"TrustedHeaders": ["x-forwarded-HOST", "X-Forwarded-Host"]})
+    await manager.call("POST", f"{PATH}/settings", {"Trusted": ["10.1.0.0/16"]})
+    assert (await manager.get(f"{PATH}/settings"))["TrustedHeaders"] == ["X-Forwarded-Host"]
+
+    await manager.call("POST", f"{PATH}/settings", {"TrustedHeaders": []})
+    assert (await manager.get(f"{PATH}/settings"))["TrustedHeaders"] == []
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "",
+        "Host",
+        "X-Forwarded-",
+        "X-Forwarded-For",
+        "X-Forwarded-A,X-Forwarded-B",
+        "X-Forwarded-A\n",
+        "X-Forwarded-\u212a",
+    ],
+)
+async def test_invalid_trusted_header_changes_no_setting(manager: Api, name: str) -> None:
+    before = await manager.get(f"{PATH}/settings")
+    request = {"Trusted": ["10.1.0.0/16"], "TrustedHeaders": [name]}
+    status, text = await manager.expect_error("POST", f"{PATH}/settings", request)
+    assert status == 400
+    assert "header" in text
+    assert await manager.get(f"{PATH}/settings") == before
+
+
+async def test_trusted_headers_wait_for_all_managers_to_be_upgraded(manager: Api) -> None:
+    node = next(iter(manager.store.view().all(Node)))
+    engine = replace(node.description.engine, engine_version="28.0.0+shoal.0.8.0")
+    await manager.store.commit([PutObject(replace(node, description=replace(node.description, engine=engine)))])
+    status, text = await manager.expect_error("POST", f"{PATH}/settings", {"TrustedHeaders": ["X-Forwarded-Host"]})
+    assert status == 409
+    assert "shoal cluster upgrade" in text
+
+
 async def test_health_port_must_be_free_and_is_then_reserved(manager: Api) -> None:
     def publishing(port: int) -> dict[str, object]:
         return {
@@ -461,3 +514,34 @@ async def test_health_port_must_be_free_and_is_then_reserved(manager: Api) -> No
     assert await manager.call("POST", f"{PATH}/settings", {"HealthPort": 8404}) == (204, None)
     _, text = await manager.expect_error("POST", "/services/create", publishing(8404))
     assert "the health URL" in text
+
+
+@pytest.mark.parametrize("email", ["not-an-email", "ops@", "a b@example.com", "mailto:ops@example.com"])
+async def test_invalid_acme_contact_is_rejected_unless_it_is_stored(manager: Api, email: str) -> None:
+    status, text = await manager.expect_error("POST", f"{PATH}/settings", {"Email": email})
+    assert (status, "invalid contact" in text) == (400, True)
+
+    (cluster,) = manager.store.view().all(Cluster)
+    await manager.store.commit([PutObject(replace(cluster, web=replace(cluster.web, email=email)))])
+    assert (await manager.call("POST", f"{PATH}/settings", {"Email": email}))[0] == 204
+
+
+@pytest.mark.parametrize("email", ["ops@localhost", "a@example.com,b@example.com", ""])
+async def test_acme_contact_needs_no_public_domain(manager: Api, email: str) -> None:
+    assert (await manager.call("POST", f"{PATH}/settings", {"Email": email}))[0] == 204
+
+
+@pytest.mark.parametrize(
+    ("address", "port", "field"),
+    [
+        ("shop.example.com/api", "8000", None),
+        ("http://shop.example.com:80", "", None),
+        ("my shop.example.com", "", "Address"),
+        ("shop.example.com:99999", "", "Address"),
+        ("shop.example.com", "99999", "Port"),
+        ("shop.example.com", "http", "Port"),
+    ],
+)
+async def test_route_check_names_the_invalid_field(manager: Api, address: str, port: str, field: str | None) -> None:
+    async with manager.client.get(f"{PATH}/check", params={"address": address, "port": port}) as response:
+        assert (response.ok, response.headers.get("Shoal-Error-Field")) == (field is None, field)

@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from common.model import Cluster, Node, NodeDescription, NodeStatus, Service, ServiceSpec, WebConfig, WebRoute
+from common.model.dashboard_domain import DashboardDomain
 from common.net.local_addresses import is_link_local_or_unspecified
 from common.protocol.checkup import ERROR, UNKNOWN, WARNING
 from common.web.service_routes import CLUSTER_PROBE_PATH
@@ -18,7 +19,7 @@ from manager.api.web import web_doctor
 from manager.store.base import PutObject, StoreView
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
-from manager.web_dns import HostnameChecker, HostnameProblem, _check_address, _dns_hint
+from manager.web_dns import HostnameChecker, HostnameProblem, _check_route_address, _dns_hint
 from manager.web_probe import ProbeResult, ProxyProber
 from tests.harness.ports import free_port
 from tests.unit.manager.api.api import Api
@@ -101,10 +102,11 @@ async def test_hostname_reaches_the_cluster_only_if_the_proxy_responds(monkeypat
     async with cluster_view(SHOP) as view:
         for response, reaches in (("another site", False), (ProxyProber.from_view(view).marker, True)):
             monkeypatch.setattr(ProxyProber, "_fetch_response", AsyncMock(return_value=response))
-            assert await checker.probe_reachability(view, SHOP) == (reaches, set(), reaches)
+            problem = "" if reaches else f"resolves to {LOOPBACK}, but another server responds on port 80"
+            assert await checker.probe_reachability(view, SHOP) == (reaches, set(), reaches, problem)
 
         monkeypatch.setattr(ProxyProber, "_fetch_response", AsyncMock(side_effect=TimeoutError))
-        assert await checker.probe_reachability(view, SHOP) == (False, {LOOPBACK}, True)
+        assert await checker.probe_reachability(view, SHOP) == (False, {LOOPBACK}, True, "")
 
 
 async def test_local_hostnames_are_not_resolved() -> None:
@@ -187,6 +189,65 @@ async def test_firewall_is_suspected_only_once_the_proxy_has_started(
 async def test_cloudflare_advice_depends_on_the_status(status: int, advice: str) -> None:
     response = f"HTTP/1.1 {status} Error\r\nserver: cloudflare\r\n\r\n"
     prober = Mock(nodes={}, probe=AsyncMock(return_value=ProbeResult("unexpected response", 80, response)))
-    problem = await _check_address("192.0.2.1", "shop.example.com", prober, is_https_only=False)
+    problem = await _check_route_address("192.0.2.1", "shop.example.com", prober, is_https_only=False)
     assert advice in problem.hint
     assert ("/.well-known/" in problem.hint) == (status == 403)
+
+
+DASHBOARD = "dash.example.com"
+OWN_RESPONSE = "HTTP/1.1 204 No Content\r\nx-shoal-scheme: dashboard\r\n\r\n"
+
+
+@pytest.mark.parametrize("redirects_to_https", [False, True])
+@pytest.mark.parametrize(
+    ("response", "cause"),
+    [
+        (OWN_RESPONSE, ""),
+        ("HTTP/1.1 200 OK\r\nx-shoal-scheme: https\r\n\r\n{marker}", "without the dashboard's server name"),
+        ("HTTP/1.1 421 Misdirected Request\r\n\r\n", "changes its Host header"),
+        ("HTTP/1.1 503 Service Unavailable\r\n\r\n", "sends no TLS server name"),
+        ("HTTP/1.1 526 Error\r\nserver: cloudflare\r\n\r\n", "Cloudflare rejects the cluster's certificate"),
+    ],
+)
+async def test_dashboard_check_names_how_a_load_balancer_breaks_https(
+    monkeypatch: pytest.MonkeyPatch, response: str, cause: str, redirects_to_https: bool
+) -> None:
+    over_http = f"HTTP/1.1 301 Moved\r\nlocation: https://{DASHBOARD}/\r\n\r\n" if redirects_to_https else "{marker}"
+    problem = await check_dashboard(monkeypatch, over_http, response)
+    assert bool(problem) == bool(cause)
+    assert problem is None or cause in problem.text
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        TimeoutError(),
+        ConnectionRefusedError(),
+        "HTTP/1.1 200 OK\r\n\r\nthe router's own page",
+        "HTTP/1.1 403 Forbidden\r\n\r\n",
+        "HTTP/1.1 302 Found\r\nserver: cloudflare\r\n\r\n",
+    ],
+)
+async def test_dashboard_check_accepts_a_front_proxy_that_does_not_admit_the_manager(
+    monkeypatch: pytest.MonkeyPatch, response: str | OSError
+) -> None:
+    assert await check_dashboard(monkeypatch, "{marker}", response) is None
+
+
+async def check_dashboard(
+    monkeypatch: pytest.MonkeyPatch, over_http: str, over_https: str | OSError
+) -> HostnameProblem | None:
+    async def respond(prober: ProxyProber, _address: str, _host: str, port: int) -> str:
+        await asyncio.sleep(0)
+        response = over_https if port == 443 else over_http
+        if isinstance(response, OSError):
+            raise response
+        return response.format(marker=prober.marker)
+
+    monkeypatch.setattr(ProxyProber, "_fetch_response", respond)
+    monkeypatch.setattr("manager.web_dns._HTTPS_PROBE_TIMEOUT", 0)  # the routes' shorter timeout must not apply
+    checker = HostnameChecker(lambda _: [LOOPBACK])
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(Cluster(id="c", dashboard_domain=DashboardDomain(hostname=DASHBOARD, id="d")))])
+        await checker.check_hosts(store.view(), [DASHBOARD])
+    return checker.problems.get(DASHBOARD)

@@ -4,11 +4,12 @@ import asyncio
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from common.model import WebCertificate
 from common.model.web import HTTP_01
 from manager.controllers.certificates import desired, reachability
-from manager.controllers.certificates.account import AcmeError
+from manager.controllers.certificates.account import AcmeError, AcmeProcessingError
 from manager.controllers.certificates.reachability import FailingHostnameProber
 from manager.store.base import PutObject, StoreView
 from manager.store.store import StateStore
@@ -129,3 +130,12 @@ async def test_early_retry_respects_the_time_that_the_ca_names(store: StateStore
     now = store.view().now
     await fail(store, AcmeError("too many certificates", retry_after=now + DAY))
     assert desired.advance_retry(stored(store), now, was_fixed=True).retry_at == now + DAY
+
+
+async def test_order_that_the_ca_is_processing_is_kept_after_any_number_of_failures(store: StateStore) -> None:
+    await store.commit([PutObject(replace(stored(store), order=b"sealed"))])
+    await fail(store, AcmeProcessingError("not issued yet"))
+    assert stored(store).order == b"sealed"
+
+    await fail(store, AcmeError("the order expired"))
+    assert not stored(store).order

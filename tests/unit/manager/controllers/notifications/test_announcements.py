@@ -188,7 +188,7 @@ async def test_removed_stack_leaves_no_state_and_its_successor_is_announced(api:
     (stack,) = api.store.view().all(Stack)
     await api.store.commit([DeleteObject(stack), PutObject(replace(stored_receiver(api), error="timed out"))])
     assert await announce_as_new_leader(api) == []
-    assert not stored_receiver(api).error
+    assert stored_receiver(api).error  # only a delivery shows that the receiver works again
 
     await put_stack(api, SUCCEEDED, id="successor")
     assert await announce_as_new_leader(api) == [1]

@@ -132,6 +132,15 @@ def test_alerts_are_filtered_by_stack_and_topic_and_capped() -> None:
     assert len(DebounceHarness(after=0).poll(*many)) == MAX_ALERTS_PER_RECEIVER
 
 
+def test_load_notices_leave_space_for_an_outage() -> None:
+    harness = DebounceHarness(after=0)
+    notices = [replace(WEB, topic="load", subject=str(number)) for number in range(2 * MAX_ALERTS_PER_RECEIVER)]
+    assert len(harness.poll(*notices)) == MAX_ALERTS_PER_RECEIVER
+    harness.deliver()
+
+    assert [*harness.poll(*notices, NODE)] == [NODE.key]
+
+
 def test_lasting_warning_does_not_hide_the_outages_of_its_service() -> None:
     harness = DebounceHarness()
     warning = replace(WEB, text="no DNS record found")

@@ -4,7 +4,7 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
-from unittest.mock import MagicMock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 from aiohttp import web
@@ -14,6 +14,7 @@ from common.model import EPOCH
 from manager.controllers.notifications.delivery import send_heartbeat, send_notification
 from manager.controllers.notifications.destination import NotificationDestination
 from manager.controllers.notifications.formatting import build_test_notification
+from manager.controllers.runner import Controller, ControllerRunner
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.letterbox import NotificationSink
 from tests.harness.serving import chunked_response, serving
@@ -52,6 +53,23 @@ async def test_no_redirect_is_followed(sink_and_url: tuple[NotificationSink, str
     with pytest.raises(Unavailable, match=r"302 Found: redirects are not followed"):
         await send_notification("webhook", NotificationDestination(address=f"{url}/elsewhere"), SAMPLE_NOTIFICATION)
     assert sink.messages() == []
+
+
+@pytest.mark.parametrize(("header", "delay"), [("30", 30), ("1", 5), ("soon", 5), ("9" * 400, 900)])
+async def test_retry_waits_as_long_as_the_receiver_requests(header: str, delay: int) -> None:
+    async def reject(_: web.Request) -> web.Response:
+        return web.Response(status=429, headers={"Retry-After": header})
+
+    class Sender(Controller):
+        name, duty, retry_delays = "sender", None, (5.0, 900.0)
+
+        async def sync(self, key: str) -> None:
+            await send_notification("webhook", NotificationDestination(address=f"http://{key}/"), SAMPLE_NOTIFICATION)
+
+    app = web.Application()
+    app.router.add_post("/", reject)
+    async with serving(app) as address:
+        assert await ControllerRunner(Mock(), Sender(), Mock()).sync(address) == delay
 
 
 async def test_nothing_is_sent_to_a_server_with_an_untrusted_certificate(tmp_path: Path) -> None:

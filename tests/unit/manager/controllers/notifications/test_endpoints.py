@@ -3,11 +3,13 @@
 from collections.abc import AsyncIterator
 
 import pytest
+from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from common.model import Receiver
+from common.model import Receiver, Stack, StackSpec
 from manager.api.server import create_local_app
 from manager.controllers.notifications.endpoints import MAX_RECEIVERS, PATH, AlertReceiversApi
+from manager.store.base import PutObject
 from tests.harness.manager import Manager, manager
 from tests.unit.manager.api.api import Api
 
@@ -64,3 +66,32 @@ async def test_error_names_the_field_at_fault(api: Api) -> None:
     for field, value in invalid.items():
         async with api.client.post(PATH, json={**mail, field: value}) as response:
             assert response.headers["Shoal-Error-Field"] == field
+
+
+async def test_result_of_a_test_becomes_the_delivery_status(api: Api) -> None:
+    statuses = [200, 500]
+
+    async def respond(_: web.Request) -> web.Response:
+        return web.Response(status=statuses.pop())
+
+    app = web.Application()
+    app.router.add_post("/hook", respond)
+    async with TestServer(app) as hook:
+        await api.post(PATH, {"Name": "ops", "Address": str(hook.make_url("/hook"))})
+        await api.expect_error("POST", f"{PATH}/ops/test")
+        failed = await api.get(f"{PATH}/ops")
+        assert "500" in failed["Trouble"]
+        assert "LastSuccessAt" not in failed
+
+        await api.post(f"{PATH}/ops/test", {})
+        recovered = await api.get(f"{PATH}/ops")
+        assert not recovered["Trouble"]
+        assert recovered["LastSuccessAt"]
+
+
+async def test_unknown_stack_is_a_warning_unless_the_request_means_known_ones(api: Api) -> None:
+    await api.store.commit([PutObject(Stack(id="s", spec=StackSpec(name="shop")))])
+    text = "the cluster has no stack or preview group shpo: did you mean 'shop'?"
+    assert await api.expect_error("POST", f"{PATH}?known-stacks=1", HOOK | {"Stacks": ["shpo"]}) == (400, text)
+    assert (await api.post(PATH, HOOK | {"Stacks": ["shpo"]}))["Warnings"] == [text]
+    assert (await api.post(f"{PATH}?known-stacks=1", HOOK | {"Name": "b", "Stacks": ["shop"]}))["Warnings"] == []

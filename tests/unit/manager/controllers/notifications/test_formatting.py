@@ -90,6 +90,7 @@ def test_ntfy_topic_is_sent_in_the_body() -> None:
         ("https://hooks.slack.com/services/T0/B0/x", "slack", "https://hooks.slack.com"),
         ("https://chat.example.com:8443/hooks/" + "a1" * 13, "slack", "https://chat.example.com:8443"),
         ("https://discord.com/api/webhooks/12/x-y_z", "slack", "https://discord.com"),
+        ("https://canary.discord.com/api/webhooks/12/x-y_z", "slack", "https://canary.discord.com"),
         ("https://ntfy.sh/topic", "ntfy", "https://ntfy.sh"),
         ("http://[::1]:81/x", "webhook", "http://[::1]:81"),
     ],

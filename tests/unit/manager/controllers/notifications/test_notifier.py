@@ -9,6 +9,7 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import replace as changed
 
+from common.compose.names import STACK_LABEL
 from common.errors import NoSpace, Unavailable
 from common.model import (
     Node,
@@ -23,6 +24,7 @@ from common.model import (
     UserSpec,
 )
 from common.model.node import NodeStatus
+from common.model.variables import VariablesUpdate
 from common.protocol.checkup import WARNING, DoctorFinding, select_failed_checks
 from manager.controllers.notifications import notifier
 from manager.controllers.notifications.active_alerts import AlertTracker
@@ -30,6 +32,7 @@ from manager.controllers.notifications.destination import NotificationDestinatio
 from manager.controllers.notifications.formatting import Notification
 from manager.controllers.notifications.notifier import AlertNotifier, AlertRecorder
 from manager.controllers.runner import run_controllers
+from manager.stacks.variables.variables import read_variable_set, store_variable_set, update_variables
 from manager.store.base import Change, DeleteObject, StoreView
 from tests.harness.manager import Manager, manager
 from tests.harness.serving import background_tasks
@@ -118,6 +121,24 @@ async def test_service_that_fails_later_is_notified() -> None:
                     Service(id=name, spec=ServiceSpec(name=name), update_status=UpdateStatus(state="paused"))
                 )
                 await eventually(lambda count=count: len(sender.sent) == count)  # type: ignore[misc]
+
+
+async def test_stored_value_in_an_error_is_masked() -> None:
+    async with manager() as server:
+        sender = FakeSender()
+        await add_receiver(server, "services")
+        view = server.store.view()
+        update = VariablesUpdate(values={"USER": "stored-value"})
+        variables = update_variables("shop", read_variable_set(view, "shop", server.context.vault), update)
+        await server.store.commit(store_variable_set(view, "shop", variables, server.context.vault, "root"))
+        paused = UpdateStatus(state="paused", message="no user stored-value in the image")
+        spec = ServiceSpec(name="shop_web", labels={STACK_LABEL: "shop"})
+        await server.put(Service(id="web", spec=spec, update_status=paused))
+
+        async with background_tasks(run_notifier(server, sender)):
+            await eventually(lambda: sender.sent)
+        assert "no user *** in the image" in sender.sent[0].text
+        assert "stored-value" not in str(sender.sent)
 
 
 async def test_failure_to_record_a_delivery_does_not_resend_it(monkeypatch: pytest.MonkeyPatch) -> None:

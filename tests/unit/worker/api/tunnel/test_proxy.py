@@ -8,7 +8,7 @@ from typing import Any, cast
 import msgspec
 import pytest
 from aiohttp import web
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.test_utils import TestClient, TestServer, make_mocked_request
 
 from common.api import http
 from common.errors import NotFound
@@ -20,6 +20,7 @@ from worker.api.transport.tunnel_stream import TunnelStream
 from worker.api.tunnel import proxy
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.proxy import RemoteContainerProxy
+from worker.api.versions.negotiation import MAX_API_VERSION
 from worker.membership.membership import NodeMembership
 
 ID, TASK = "c" * 64, "t" * 25
@@ -33,17 +34,21 @@ LOCATION_HINT = f"this task's container is web.1.{TASK} on node two"
 class CannedStream:
     """A fake stream that returns a canned response to any request."""
 
-    def __init__(self, answer: bytes) -> None:
-        self.chunks = [answer, b""]
+    def __init__(self, answer: bytes, *, is_cut: bool) -> None:
+        self.chunks = [answer] if is_cut else [answer, b""]
 
     async def send(self, data: bytes) -> None: ...
 
     async def read(self) -> bytes:
+        if not self.chunks:
+            raise ConnectionResetError
         return self.chunks.pop(0)
 
 
 @asynccontextmanager
-async def proxy_client(location: ContainerLocation, raw_response: bytes = b"") -> AsyncIterator[TestClient[Any, Any]]:
+async def proxy_client(
+    location: ContainerLocation, raw_response: bytes = b"", *, is_cut: bool = False
+) -> AsyncIterator[TestClient[Any, Any]]:
     async def locate_container(path: str, default: Any, **_: str) -> Any:
         return msgspec.to_builtins(location) if path.removeprefix(f"{LOCATE_PATH}/") in NAMES else default
 
@@ -54,7 +59,7 @@ async def proxy_client(location: ContainerLocation, raw_response: bytes = b"") -
     @asynccontextmanager
     async def open_local_stream() -> AsyncIterator[TunnelStream]:
         assert raw_response, "no local stream is expected for a container on another node"
-        yield cast(TunnelStream, CannedStream(raw_response))
+        yield cast(TunnelStream, CannedStream(raw_response, is_cut=is_cut))
 
     membership = SimpleNamespace(node_id="n1", tls=NodeTlsContexts(RootIssuer().identity("n1", "manager")))
     app = http.create_http_application()
@@ -67,6 +72,8 @@ async def proxy_client(location: ContainerLocation, raw_response: bytes = b"") -
     )
     for path in ("json", "logs", "rename", "stop"):
         app.router.add_route("*", f"/containers/{{id}}/{path}", missing)
+    for path in ("start", "json"):
+        app.router.add_route("*", f"/exec/{{id}}/{path}", missing)
     async with TestClient(TestServer(app)) as client:
         yield client
 
@@ -118,6 +125,12 @@ async def test_error_of_the_node_is_relayed() -> None:
         assert (response.status, (await response.json())["message"]) == (404, message)
 
 
+def test_request_is_forwarded_with_a_version_that_the_previous_release_serves() -> None:
+    request = make_mocked_request("GET", f"/v{MAX_API_VERSION}/containers/web.1/logs?tail=1")
+    target = proxy._rewrite_target(request, "GET /containers/{id}/logs", CONTAINER_LOCATION)
+    assert target == f"/v1.55/containers/{ID}/logs?tail=1"
+
+
 async def test_inspected_name_is_resolved_again_once_its_location_expires(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proxy, "CONTAINER_CACHE_TTL", -1.0)
     replaced = msgspec.structs.replace(CONTAINER_LOCATION, task_id="r" * 25)  # the manager finds only the name
@@ -125,3 +138,14 @@ async def test_inspected_name_is_resolved_again_once_its_location_expires(monkey
         for _ in range(2):
             async with client.get("/containers/web.1/json") as response:
                 assert LOCATION_HINT in (await response.json())["message"]
+
+
+@pytest.mark.parametrize("is_cut", [False, True])
+async def test_exit_code_of_an_exec_is_withheld_only_if_its_stream_was_cut(is_cut: bool) -> None:
+    location = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1")
+    async with proxy_client(location, b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nrows", is_cut=is_cut) as client:
+        async with client.post("/exec/web.1/start") as response:
+            assert await response.read() == b"rows"
+        async with client.get("/exec/web.1/json") as response:
+            assert response.status == (503 if is_cut else 200)
+            assert ("the output is incomplete" in await response.text()) == is_cut

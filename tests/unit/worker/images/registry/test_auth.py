@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 from aiohttp import web
+from aiohttp.test_utils import make_mocked_request
 
-from common.api import unauthenticated
+from common.api import anonymous_connection, http
 from common.errors import InvalidArgument, Unavailable
 from common.net import tls_trust
 from common.net.registry_address import (
@@ -46,29 +47,34 @@ def basic_auth_header(text: str) -> str:
     return "Basic " + base64.b64encode(text.encode()).decode()
 
 
+async def is_valid(authenticator: RegistryAuthenticator, header: str) -> bool:
+    request = make_mocked_request("GET", "/", app=http.create_http_application())
+    return await authenticator._is_valid_header(request, header)
+
+
 async def test_htpasswd_file_is_reloaded_when_it_changes(tmp_path: Path) -> None:
     file = tmp_path / "users"
     file.write_text(f"# people\nme:{crypt('secret', BCRYPT_SALT)}\n\n")
     authenticator = RegistryAuthenticator(str(file))
     for text, valid in (("me:secret", True), ("me:wrong", False), ("you:secret", False), ("me", False)):
-        assert await authenticator._is_valid_header(basic_auth_header(text)) is valid
-    assert not await authenticator._is_valid_header("")
-    assert not await authenticator._is_valid_header("Bearer x")
-    assert not await authenticator._is_valid_header("Basic !")
+        assert await is_valid(authenticator, basic_auth_header(text)) is valid
+    assert not await is_valid(authenticator, "")
+    assert not await is_valid(authenticator, "Bearer x")
+    assert not await is_valid(authenticator, "Basic !")
     file.write_text(f"you:{crypt('secret', BCRYPT_SALT)}\n")
     os.utime(file, (1, 1))
-    assert not await authenticator._is_valid_header(basic_auth_header("me:secret"))
-    assert await authenticator._is_valid_header(basic_auth_header("you:secret"))
+    assert not await is_valid(authenticator, basic_auth_header("me:secret"))
+    assert await is_valid(authenticator, basic_auth_header("you:secret"))
 
 
 async def test_htpasswd_file_accepts_utf16_and_rejects_cp1252(tmp_path: Path) -> None:
     file = tmp_path / "users"
     lines = f"Zoë:{crypt('secret', BCRYPT_SALT)}\r\nme:{crypt('secret', BCRYPT_SALT)}\r\n"
     file.write_text(lines, encoding="utf-16")
-    assert await RegistryAuthenticator(str(file))._is_valid_header(basic_auth_header("Zoë:secret"))
+    assert await is_valid(RegistryAuthenticator(str(file)), basic_auth_header("Zoë:secret"))
     file.write_text(lines, encoding="cp1252")
     with pytest.raises(Unavailable, match="line 1 is not valid UTF-8"):
-        await RegistryAuthenticator(str(file))._is_valid_header(basic_auth_header("me:secret"))
+        await is_valid(RegistryAuthenticator(str(file)), basic_auth_header("me:secret"))
 
 
 def test_listen_address_parsing() -> None:
@@ -124,7 +130,7 @@ async def test_idle_connection_is_closed_only_if_unauthenticated(
     await eventually(lambda: _is_listening(port))
     reader, writer = await connect()
     assert b"200" in await send_request("me:secret")
-    monkeypatch.setattr(unauthenticated, "UNAUTHENTICATED_TIMEOUT", 0.1)
+    monkeypatch.setattr(anonymous_connection, "UNAUTHENTICATED_TIMEOUT", 0.1)
     idle, idle_writer = await connect()
     async with asyncio.timeout(10):
         assert await idle.read() == b""

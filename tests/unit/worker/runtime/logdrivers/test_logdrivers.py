@@ -57,7 +57,10 @@ async def send_lines(driver: Any, lines: list[LogLine]) -> None:
             {"syslog-facility": "local7", "syslog-format": "rfc3164"},
             r"<190>\w+ +\d+ [\d:]+ here web/1\[PID\]: hello\n",
         ),
-        ({"syslog-format": "rfc5424"}, r"<30>1 2023-11-14T22:13:20\+00:00 here web/1 PID web/1 - hello\n"),
+        (
+            {"syslog-format": "rfc5424"},
+            r'<30>1 2023-11-14T22:13:20\+00:00 here web/1 PID web/1 \[attrs@32473 tier.x="front"\] hello\n',
+        ),
     ],
 )
 async def test_syslog(datagrams: socket.socket, options: dict[str, str], first: str) -> None:
@@ -65,6 +68,17 @@ async def test_syslog(datagrams: socket.socket, options: dict[str, str], first: 
     await send_lines(SyslogDriver(ORIGIN, {"syslog-address": address, **options}), LINES)
     assert re.fullmatch(first.replace("PID", str(os.getpid())), datagrams.recv(9999).decode())
     assert datagrams.recv(9999).decode().endswith(" größer\n")
+
+
+@pytest.mark.parametrize(
+    ("details", "expected"),
+    [({}, "-"), ({"a b=]" + "x" * 40: 'say "]\\\n'}, f'[attrs@32473 a_b__{"x" * 27}="say \\"\\]\\\\ "]')],
+)
+async def test_syslog_keeps_user_text_in_its_field(datagrams: socket.socket, details: dict, expected: str) -> None:
+    options = {"syslog-address": f"unixgram://{datagrams.getsockname()}", "syslog-format": "rfc5424"}
+    source = msgspec.structs.replace(ORIGIN, details=details)
+    await send_lines(SyslogDriver(source, options), [LogLine(0, 1, b"a\0b\n")])
+    assert datagrams.recv(9999).decode().endswith(f" web/1 {expected} a\ufffdb\n")
 
 
 async def test_journald(datagrams: socket.socket) -> None:

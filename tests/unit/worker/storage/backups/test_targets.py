@@ -69,6 +69,13 @@ def test_secrets_of_cluster_targets_are_not_written_to_disk(tmp_path: Path) -> N
         (1, OPEN_FAILURE.format("unexpected HTTP response (401): 401 Unauthorized"), Unavailable),
         (1, RETRY_NOTICE.format("Stat: The specified bucket does not exist."), NotFound),
         (1, RETRY_NOTICE.format("unexpected HTTP response (503): 503 Service Unavailable"), Unavailable),
+        (1, "Fatal: unable to start the sftp session, error: read |0: file already closed", Unavailable),
+        (
+            1,
+            "Remove(<snapshot/97895728d8>) returned error: blob not removed, server response: 403 Forbidden",
+            Forbidden,
+        ),
+        (3, "Remove(<snapshot/97895728d8>) failed: unexpected HTTP response (403): 403 Forbidden", Forbidden),
         (11, "", Conflict),
         (1, "Fatal: all else", ShoalError),
     ],

@@ -153,17 +153,12 @@ async def test_no_replica_changes_if_one_has_discarded_its_part(tmp_path: Path) 
     assert await sender.recover_contents() == {"old"}
 
 
-@pytest.mark.parametrize("order", [VOLUMES, VOLUMES[::-1]], ids=["first member first", "first member last"])
-@pytest.mark.parametrize("failing", VOLUMES)
-async def test_failed_rename_leaves_one_moment_without_a_restart(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str, order: tuple[str, ...]
-) -> None:
+async def commit_with_failed_rename(sender: GroupSender, failing: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def rename(source: Path, target: Path, rename: Callable[..., None] = os.rename) -> None:
         if Path(target).match(f"{failing}/*/commit.json"):
             raise OSError(errno.EIO, "Input/output error")
         rename(source, target)
 
-    sender = GroupSender(tmp_path)
     await sender.commit(await sender.stage("old"))
     commit = await sender.stage("new")
     with monkeypatch.context() as patch:
@@ -171,8 +166,29 @@ async def test_failed_rename_leaves_one_moment_without_a_restart(
         with pytest.raises(OSError, match="Input/output error"):
             await sender.commit(commit)
 
+
+@pytest.mark.parametrize("order", [VOLUMES, VOLUMES[::-1]], ids=["first member first", "first member last"])
+@pytest.mark.parametrize("failing", VOLUMES)
+async def test_failed_rename_leaves_one_moment_without_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str, order: tuple[str, ...]
+) -> None:
+    sender = GroupSender(tmp_path)
+    await commit_with_failed_rename(sender, failing, monkeypatch)
+
     expected = {"old" if failing == VOLUMES[0] else "new"}
     assert sender.reported_snapshots() == expected
     for name in order:
         await sender.store.recover(name)
     assert await sender.recover_contents() == expected
+
+
+async def test_replica_reports_the_snapshot_that_it_holds_if_the_record_of_its_commit_is_deleted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sender = GroupSender(tmp_path)
+    await commit_with_failed_rename(sender, "wal", monkeypatch)
+    await sender.store.delete(VOLUMES[0])
+
+    for name in VOLUMES[1:]:
+        metadata = await sender.store.prepare_for_sync(name)
+        assert metadata.id == (sender.store.data_dir(name) / "file").read_text()

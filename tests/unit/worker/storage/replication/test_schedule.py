@@ -52,6 +52,13 @@ def test_interval_grows_with_the_cost(spec: VolumePlacementSpec, cost: VolumeSyn
     assert intervals_after(spec, [cost] * 10)[-1] == pytest.approx(interval)
 
 
+@pytest.mark.parametrize(("busy_syncs", "slow_intervals"), [(2, 0), (3, 11)])
+def test_busy_volume_returns_to_the_short_interval_after_a_quiet_minute(busy_syncs: int, slow_intervals: int) -> None:
+    busy, quiet = VolumeSyncCost(changed_bytes=20_000_000), VolumeSyncCost(changed_bytes=1000)
+    intervals = intervals_after(DEFAULT, [busy] * busy_syncs + [quiet] * 15)[busy_syncs:]
+    assert intervals == pytest.approx([5] * slow_intervals + [1] * (15 - slow_intervals))
+
+
 def test_one_slow_freeze_delays_the_next_sync_only_slightly() -> None:
     quick, slow = VolumeSyncCost(frozen_seconds=0.05), VolumeSyncCost(frozen_seconds=0.3)
     assert intervals_after(DEFAULT, [quick, slow, quick]) == [2.5, 5, 2.5]
@@ -59,7 +66,7 @@ def test_one_slow_freeze_delays_the_next_sync_only_slightly() -> None:
 
 def test_briefly_overloaded_node_keeps_the_interval_of_incremental_syncs() -> None:
     costs = [VolumeSyncCost(frozen_seconds=seconds, has_shadows=True) for seconds in (0.05, 1, 5, 0.5, 0.05)]
-    assert intervals_after(DEFAULT, costs) == [1, 5, 5, 5, 1]
+    assert intervals_after(DEFAULT, costs) == [1, 5, 5, 5, 5]
 
 
 def test_busy_volume_spends_no_allowance_on_short_intervals() -> None:

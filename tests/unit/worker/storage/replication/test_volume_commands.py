@@ -36,7 +36,9 @@ class FakeNode:
         self.tasks[name] = Task(id=name, slot=1, spec=TaskSpec(container_spec=ContainerSpec(mounts=mounts)))
         self.add_container(name)
 
-    async def execute(self, execs: object, container: Any, request: ExecRequest, timeout: float) -> str:
+    async def execute(
+        self, execs: object, container: Any, request: ExecRequest, timeout: float, **_options: bool
+    ) -> str:
         self.executed.append((container.name, " ".join(request.cmd or ())))
         return ""
 

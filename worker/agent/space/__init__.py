@@ -1,0 +1,1 @@
+"""Frees disk space for tasks."""
