@@ -17,7 +17,6 @@ export class ApiError extends Error {
     readonly code = "", // an ErrorCode of common/reasons.py
     readonly field = "", // the request field at fault, if the server names one
     readonly problems: readonly FileProblem[] = [],
-    readonly stops: readonly string[] = [], // the harms that have stopped a deploy
   ) {
     super(message);
   }
@@ -28,13 +27,16 @@ export function isUnauthorized(error: unknown): boolean {
   return error instanceof ApiError && (error.status === 401 || error.code === "too_many_failed_sign_ins");
 }
 
+/** Returns whether the server has refused the request, so that repeating it would not help. */
+export const isRejection = (error: unknown): error is ApiError =>
+  error instanceof ApiError && error.status >= 400 && error.status < 500;
+
 /** Incremented whenever the server responds that a login is required. */
 export const unauthorizedCount = signal(0);
 
 interface ErrorBody {
   message: string;
   problems?: FileProblem[];
-  Stops?: string[];
 }
 
 async function readErrorBody(response: Response): Promise<ErrorBody> {
@@ -89,8 +91,8 @@ export async function request(path: string, options: RequestInit = {}): Promise<
   if (response.ok) return response;
   const code = response.headers.get("Shoal-Error-Code") ?? "";
   const field = response.headers.get("Shoal-Error-Field") ?? "";
-  const { message, problems, Stops } = await readErrorBody(response);
-  const error = new ApiError(message, response.status, code, field, problems, Stops);
+  const { message, problems } = await readErrorBody(response);
+  const error = new ApiError(message, response.status, code, field, problems);
   if (isUnauthorized(error)) unauthorizedCount.value++;
   throw error;
 }

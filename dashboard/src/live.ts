@@ -1,13 +1,24 @@
 /** Cluster state as signals, updated by a single stream. A component that reads `.value` rerenders on changes. */
 import { batch, computed, signal } from "@preact/signals";
+import { accessScopedSignal } from "./access";
 import { streamJson } from "./api";
-import { findingsOf, invalidateFindings } from "./findings/store";
+import { findingsOf } from "./findings/store";
 import { type Health, type ServiceHealth, nodeHealth, serviceHealth } from "./health";
+import { reportClusterChange } from "./loader";
 import { currentTasks } from "./services/slots";
+import { checkSession } from "./session";
 import { reportSilence } from "./silence";
-import { type Cluster, type Node, type WatchMessage, EMPTY_CLUSTER, applyWatchMessages, groupBy } from "./state";
+import {
+  type Cluster,
+  type Node,
+  type Task,
+  type WatchMessage,
+  EMPTY_CLUSTER,
+  applyWatchMessages,
+  groupBy,
+} from "./state";
 
-const cluster = signal<Cluster>(EMPTY_CLUSTER);
+const cluster = accessScopedSignal<Cluster>(EMPTY_CLUSTER);
 
 export const nodes = computed(() => cluster.value.nodes);
 export const services = computed(() => cluster.value.services);
@@ -29,10 +40,14 @@ export const healthByService = computed(() => {
   return result;
 });
 
+/** A task on a node that is down keeps its last reported state, but does not count as running. */
+export const isTaskRunning = ({ state, node }: Task): boolean =>
+  state === "running" && nodes.value.get(node)?.state === "ready";
+
 export const healthOfNode = (node: Node): Health => nodeHealth(node, findingsOf("node", node.name));
 
 /** The stream's state. `waiting`: no data has arrived yet, so nothing may be shown as empty. `lost`: the data is stale. */
-export const connection = signal<{ state: "waiting" | "live" | "lost"; error: string }>({
+export const connection = accessScopedSignal<{ state: "waiting" | "live" | "lost"; error: string }>({
   state: "waiting",
   error: "",
 });
@@ -40,6 +55,7 @@ export const connection = signal<{ state: "waiting" | "live" | "lost"; error: st
 /** Whether an attempt to connect is under way. */
 export const isConnecting = signal(false);
 
+const WATCH_PATH = "/shoal/v1/cluster/watch?kinds=1";
 const BATCH_WINDOW_MS = 60; // ms; changes within this window are rendered in one batch
 const BATCH_MS_PER_TASK = 0.03; // ms added to the window per task, because rendering takes longer
 const IDLE_TIMEOUT_MS = 25_000; // ms; the server sends a keepalive every 15 s
@@ -51,12 +67,18 @@ let wake: () => void = () => undefined;
 /** Reconnects immediately, skipping the rest of the backoff. */
 export const reconnect = (): void => wake();
 
+/** A keepalive counts as a change, because loaded data also depends on the time, and on the state of single nodes. */
+function changesOnlyTasks(line: WatchMessage): boolean {
+  return line.type === "change" && !(line.nodes || line.services || line.stacks || line.kinds || line.gone);
+}
+
 async function readWatchStream(stop: AbortSignal, connectTimeoutMs: number, onActivity: () => void): Promise<void> {
   let idleTimer = setTimeout(reportSilence, connectTimeoutMs);
   let pending: WatchMessage[] = [];
   let timer: ReturnType<typeof setTimeout> | undefined;
   const flush = (): void => {
     timer = undefined;
+    if (stop.aborted) return;
     const lines = pending;
     pending = [];
     batch(() => {
@@ -65,21 +87,20 @@ async function readWatchStream(stop: AbortSignal, connectTimeoutMs: number, onAc
     });
   };
   try {
-    for await (const line of streamJson<WatchMessage>("/shoal/v1/cluster/watch", stop)) {
+    for await (const line of streamJson<WatchMessage>(WATCH_PATH, stop)) {
       onActivity();
       clearTimeout(idleTimer);
       idleTimer = setTimeout(reportSilence, IDLE_TIMEOUT_MS);
+      if (!changesOnlyTasks(line)) reportClusterChange();
       if (line.type === "still") continue;
-      if (line.nodes || line.services || line.stacks || "gone" in line) invalidateFindings();
+      if (line.type === "all") checkSession();
       pending.push(line);
       timer ??= setTimeout(flush, line.type === "all" ? 0 : BATCH_WINDOW_MS + tasks.value.size * BATCH_MS_PER_TASK);
     }
   } finally {
     clearTimeout(idleTimer);
-    if (timer !== undefined) {
-      clearTimeout(timer);
-      flush();
-    }
+    clearTimeout(timer);
+    if (timer !== undefined) flush();
   }
 }
 
@@ -100,6 +121,7 @@ export async function watchCluster(stop: AbortSignal): Promise<void> {
       reason = error instanceof Error ? error.message : String(error);
     }
     if (stop.aborted) return;
+    checkSession(); // the server closes the streams of a user whose permissions have changed
     isConnecting.value = false;
     connection.value = { state: connection.value.state === "waiting" ? "waiting" : "lost", error: reason };
     await new Promise<void>((resolve) => {

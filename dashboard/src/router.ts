@@ -11,10 +11,13 @@ export interface PageProps {
 }
 
 const fragment = signal(location.hash);
+/** Gets a new value whenever the user follows a link or goes back, but not for `replaceUrl`. */
+export const visitedUrl = signal({ hash: location.hash });
 const scrollPositions = new Map<string, number>(); // scroll positions, by URL fragment
 addEventListener("hashchange", () => {
   scrollPositions.set(fragment.value, scrollY); // save now: scroll events fire a frame late, possibly after the URL has changed
   fragment.value = location.hash;
+  visitedUrl.value = { hash: location.hash };
 });
 
 export const currentLocation = computed(() => parseLocation(fragment.value));

@@ -1,9 +1,11 @@
 /** The current session: `undefined` while loading, `null` if a login is required. */
-import { effect, signal } from "@preact/signals";
-import { getJson, isUnauthorized, postLogin, request, unauthorizedCount } from "./api";
+import { batch, effect, signal } from "@preact/signals";
+import { discardLoadedData } from "./access";
+import { ApiError, getJson, isUnauthorized, postLogin, request, unauthorizedCount } from "./api";
 import { finishOidcLogin } from "./login/oidc";
 import { pageUrl, currentLocation, replaceUrl } from "./router";
 import { authorizationHeader, forgetToken, storeToken, watchOtherTabs } from "./token";
+import { toast } from "./ui/toast";
 
 export interface Session {
   user: { name: string; role: string; stacks: string[]; previewGroups?: string[]; allowed?: string[] } | null;
@@ -25,24 +27,55 @@ export const loginNotice = signal(""); // why the login form is shown, if the us
 export const clusterHost = (): string => session.value?.host ?? location.hostname;
 
 let hasEndedSession = false;
-let isConfirmingSession = false;
+let isCheckingSession = false;
+let needsSessionCheck = false;
 
-/** Shows the login form only if the session itself is rejected. Status 401 can also come from a registry or a ticket. */
-async function confirmSession(): Promise<void> {
-  if (isConfirmingSession || !session.peek()) return;
-  isConfirmingSession = true;
-  try {
-    await request(SESSION_PATH);
-  } catch (error) {
-    if (isUnauthorized(error)) showSessionEnd();
-  }
-  isConfirmingSession = false;
+/** Asks the server whether the session is still valid, and which permissions it has now. */
+export function checkSession(): void {
+  needsSessionCheck = true;
+  if (!isCheckingSession) void runSessionChecks();
 }
 
-function showSessionEnd(): void {
+async function runSessionChecks(): Promise<void> {
+  isCheckingSession = true;
+  while (needsSessionCheck && session.peek()) {
+    needsSessionCheck = false;
+    await getJson<Session>(SESSION_PATH).then(updateSession, endRejectedSession);
+  }
+  isCheckingSession = false;
+}
+
+function updateSession(current: Session): void {
+  const previous = session.peek();
+  if (!previous || JSON.stringify(current) === JSON.stringify(previous)) return;
+  const loss = describeLostAccess(previous.user, current.user);
+  batch(() => {
+    session.value = current;
+    if (loss) discardLoadedData();
+  });
+  if (loss) toast(loss);
+}
+
+/** Returns "" if the user may still see everything that the page has loaded. */
+function describeLostAccess(before: Session["user"], after: Session["user"]): string {
+  if (!before || !after) return "";
+  if (before.role !== after.role) return `Your role is now ${after.role}.`;
+  const lost = before.stacks.filter((stack) => !after.stacks.includes(stack));
+  return lost.length ? `You no longer have access to ${lost.join(", ")}.` : "";
+}
+
+function endRejectedSession(error: unknown): void {
+  if (isUnauthorized(error)) showSessionEnd();
+  else if (error instanceof ApiError && error.status === 403) showSessionEnd(error.message);
+}
+
+function showSessionEnd(notice = "Your session has ended."): void {
   hasEndedSession = true;
-  loginNotice.value = "Your session has ended.";
-  requireLogin();
+  batch(() => {
+    loginNotice.value = notice;
+    requireLogin();
+    discardLoadedData();
+  });
 }
 
 function requireLogin(): void {
@@ -50,8 +83,9 @@ function requireLogin(): void {
   session.value = null;
 }
 
+// Status 401 can also come from a registry or a ticket, so it does not end the session by itself.
 effect(() => {
-  if (unauthorizedCount.value) void confirmSession();
+  if (unauthorizedCount.value) checkSession();
 });
 
 /**

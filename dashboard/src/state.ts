@@ -33,6 +33,7 @@ export interface Service {
   trial?: { since: number; asked: boolean } | null; // canary update; `asked` means it awaits approval
   next?: number; // next scheduled run of a job; 0 if it has no schedule
   restarts?: { Count: number; Truncated: boolean; LastAt: string; LastError: string; CrashLoop: boolean } | null;
+  memory_kills?: { Count: number; LastAt: string; LastCause: string } | null;
   update: { state: string; message: string } | null;
   created: number;
   updated: number;
@@ -89,7 +90,7 @@ interface Objects {
 export type Kind = keyof Objects;
 export type WatchMessage =
   | ({ type: "all"; revision: number } & Objects)
-  | ({ type: "change"; revision: number; gone?: Partial<Record<Kind, string[]>> } & Objects)
+  | ({ type: "change"; revision: number; kinds?: string[]; gone?: Partial<Record<Kind, string[]>> } & Objects)
   | { type: "still" };
 
 export const EMPTY_CLUSTER: Cluster = {

@@ -35,12 +35,13 @@ def chromium(program: str = "chromium") -> Iterator[Browser]:
         browser.close()
 
 
-def prepare_launcher(netns: str, directory: Path) -> Path:
+def prepare_launcher(netns: str | Path, directory: Path) -> Path:
     """Return a script in `directory` that runs Chromium in a test's network namespace, and disable IPv6 there.
 
-    Chromium aborts its requests whenever an address changes, and a new link gets its link-local address after a few seconds.
+    `netns` is a name or a path. Chromium aborts its requests whenever an address changes, and a new link gets its link-local
+    address after a few seconds.
     """
-    nsenter = ("nsenter", f"--net=/run/netns/{netns}")
+    nsenter = ("nsenter", f"--net={Path('/run/netns', netns)}")
     run(*nsenter, "sysctl", "--ignore", "net.ipv6.conf.all.disable_ipv6=1")
 
     launcher = directory / "chromium"

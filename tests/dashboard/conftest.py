@@ -1,9 +1,10 @@
-"""Provides fixtures that open the dashboard in Chromium, against a mock server or a real node."""
+"""Provides fixtures that open the dashboard in Chromium, against a mock server or real nodes."""
 
 import asyncio
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 from aiohttp import web
@@ -12,6 +13,7 @@ from playwright.sync_api import Browser, Page, expect
 from tests.dashboard.browser import PageOpener, checked_pages, chromium
 from tests.dashboard.live_node import DESKTOP, open_dashboard, open_route
 from tests.dashboard.mock import DASHBOARD_DIST, MockDashboardServer, generate_cluster
+from tests.dashboard.two_nodes import SignIn, TwoNodes, running_two_nodes
 from tests.harness.daemon import Daemon
 from tests.harness.rerun import can_be_rerun
 
@@ -50,6 +52,19 @@ def page(shared_page: Page, request: pytest.FixtureRequest) -> Page:
     shared_page.emulate_media(color_scheme="light")
     open_route(shared_page, request.module.INITIAL_ROUTE, fresh=True)
     return shared_page
+
+
+@pytest.fixture(scope="module")
+def two_nodes(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[TwoNodes]:
+    with running_two_nodes(browser, tmp_path_factory.mktemp("two-nodes")) as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def sign_in(two_nodes: TwoNodes) -> Iterator[SignIn]:
+    """Provide a function that opens the dashboard of `two_nodes` as a user. The pages close after the test."""
+    with checked_pages(two_nodes.browser) as opener:
+        yield partial(two_nodes.sign_in, opener)
 
 
 class MockServerThread:

@@ -47,7 +47,10 @@ def _variable_actions(stack: str, *writers: str) -> dict[str, FormAction]:
         ),
         f"import-env-file-of-{stack}": FormAction(
             f"env import -p {stack} .env",
-            [FormRequest(f"POST {STACK}/variables/import?dry-run={dry_run}", upload, stack) for dry_run in dry_runs],
+            [
+                FormRequest(f"POST {STACK}/variables/import?dry-run={dry_run}&unique=1", upload, stack)
+                for dry_run in dry_runs
+            ],
             writers,
         ),
         f"apply-variables-of-{stack}": FormAction(

@@ -7,6 +7,7 @@ import argparse
 import asyncio
 import contextlib
 import json
+import mimetypes
 import random
 import time
 from datetime import UTC, datetime, timedelta
@@ -170,7 +171,15 @@ def generate_volumes(cluster):
         {"Aside": [{"Node": hosts[1]["name"], "Name": "data.before-2"}]},
         {"Trouble": f"no node can hold a replica: less than 40GB free on {hosts[1]['name']}", "Copies": []},
     ]
-    volumes = [{"Name": "cache", "Home": "", "Nodes": [{"Name": hosts[0]["name"], "State": "ready"}], "Services": []}]
+    volumes = [
+        {
+            "Name": name,
+            "Home": "",
+            "Nodes": [{"ID": host["id"], "Name": host["name"], "State": "ready"}],
+            "Services": [],
+        }
+        for name, host in (("cache", hosts[0]), ("data.before-2", hosts[1]))
+    ]
     for service, state in zip(cluster["services"], states, strict=False):
         primary = next(host for host in hosts if host["name"] == state.get("Home", hosts[0]["name"]))
         replica = {"Node": hosts[1]["name"], "State": "ready", "Taken": (now - timedelta(seconds=40)).isoformat()}
@@ -179,7 +188,8 @@ def generate_volumes(cluster):
                 "Name": f"{service['name']}_data",
                 "Home": primary["name"],
                 "HomeState": primary["state"],
-                "Nodes": [{"Name": primary["name"], "State": primary["state"]}],
+                "Nodes": [{"ID": primary["id"], "Name": primary["name"], "State": primary["state"]}],
+                "BackupNodes": [primary["id"]],
                 "Services": [service["name"]],
                 "BackupEntry": {"Stack": service["stack"], "Keys": ["x-shoal", "paths", "./data"]},
                 "Size": 40 * 10**9,
@@ -221,6 +231,8 @@ def generate_fixed_responses():
     return {
         "/shoal/v1/cluster/api": {"IsEnabled": True, "Port": 2376, "Managers": [manager]},
         "/shoal/v1/cluster/dashboard": {"IsEnabled": False, "Hostname": "", "URL": ""},
+        "/shoal/v1/cluster/undeployed-variables": [],
+        "/shoal/v1/cluster/web/check": {},
         "/shoal/v1/volumes/targets": [target],
         "/shoal/v1/cluster/users": [{"ID": "user0", "CreatedAt": "2026-01-12T09:14:07Z", "Spec": user}],
     }
@@ -242,7 +254,7 @@ class MockDashboardServer:
 
     def app(self):
         app = web.Application(middlewares=[self._authenticate])
-        app.router.add_get("/dashboard/", self._index)
+        app.router.add_get("/dashboard/", self._file)
         app.router.add_get("/dashboard/session", self._session)
         app.router.add_post("/dashboard/session", self._login)
         app.router.add_get(SIGN_IN_PATH, self._provider)
@@ -252,13 +264,12 @@ class MockDashboardServer:
         app.router.add_get("/shoal/v1/cluster/usage", self._usage)
         app.router.add_get("/shoal/v1/cluster/volumes", self._volumes)
         app.router.add_get("/shoal/v1/cluster/stacks/{name}", self._stack)
-        app.router.add_get("/volumes", self._local_volumes)
         app.router.add_get("/shoal/v1/cluster/web", self._web)
         app.router.add_get("/shoal/v1/cluster/web/history", self._web_history)
         app.router.add_get("/shoal/v1/cluster/web/requests", self._web_requests)
         app.router.add_get("/shoal/v1/cluster/web/settings", self._web_settings)
         app.router.add_get("/shoal/v1/cluster/receivers", self._receivers)
-        app.router.add_static("/dashboard/", DASHBOARD_DIST)
+        app.router.add_get("/dashboard/{file:.+}", self._file)
         app.router.add_route("*", "/{path:.*}", self._fixed_response)
         app.on_shutdown.append(self._stop)
         return app
@@ -295,8 +306,12 @@ class MockDashboardServer:
             response.headers.update(SECURITY_HEADERS)
         return response
 
-    async def _index(self, _request):
-        return web.FileResponse(DASHBOARD_DIST / "index.html")
+    async def _file(self, request):
+        """Respond from memory, because aiohttp can leak the file that it is opening when the browser disconnects."""
+        file = DASHBOARD_DIST / request.match_info.get("file", "index.html")
+        if not file.is_file():
+            raise web.HTTPNotFound
+        return web.Response(body=file.read_bytes(), content_type=mimetypes.guess_type(file)[0])
 
     async def _ticket(self, request):
         ticket, key = tickets.new_auth_ticket(request.query["for"])
@@ -355,6 +370,8 @@ class MockDashboardServer:
     async def _web_requests(self, _request):
         request = {
             "Time": "2026-01-12T09:14:07Z",
+            "FirstTime": "2026-01-12T03:10:00Z",
+            "Count": 12,
             "Method": "GET",
             "Path": f"/<b>export</b>/{'x' * 100}",
             "Status": 200,
@@ -363,18 +380,16 @@ class MockDashboardServer:
             "TaskID": "task000000",
             "Node": "host0",
         }
-        return web.json_response({"Requests": [request], "Missing": []})
+        return web.json_response({"Requests": [request], "Total": 12, "Missing": []})
 
     async def _stack(self, request):
         stack = next(stack for stack in self.cluster["stacks"] if stack["name"] == request.match_info["name"])
         revisions = generate_revisions(stack)
         return web.json_response({"Name": stack["name"], "Revisions": revisions, "History": revisions, "Serving": []})
 
-    async def _volumes(self, _request):
-        return web.json_response(generate_volumes(self.cluster))
-
-    async def _local_volumes(self, _request):
-        return web.json_response({"Volumes": [{"Name": "cache"}]})
+    async def _volumes(self, request):
+        volumes = generate_volumes(self.cluster)
+        return web.json_response({"Volumes": volumes, "Unreachable": []} if "nodes" in request.query else volumes)
 
     async def _receivers(self, _request):
         spec = {"Name": "operations", "Form": "slack", "Topics": [], "Stacks": []}
@@ -389,7 +404,8 @@ class MockDashboardServer:
     async def _web_settings(self, _request):
         texts = {"Directory": "https://acme.example.com/directory", "Email": "ops@example.com"}
         unset = dict.fromkeys(("Profile", "Binding", "DNS", "Labels"), "")
-        return web.json_response({**texts, **unset, "Trusted": ["10.1.0.0/16"], "ProxyProtocol": False})
+        proxies = {"Trusted": ["10.1.0.0/16"], "TrustedHeaders": [], "ProxyProtocol": False}
+        return web.json_response({**texts, **unset, **proxies})
 
     async def _usage(self, request):
         response = http.create_stream_response(request, headers={"Content-Type": "application/x-ndjson"})

@@ -33,6 +33,7 @@ def shoald() -> Iterator[Daemon]:
             (root / f"photos/{number:03}.jpg").write_text(str(number))
         (root / MARKUP_NAME).write_text("<script>window.broken=2</script>")
         (root / "photo\u202egpj.exe").touch()
+        (root / os.fsdecode(b"caf\xe9.txt")).touch()
         (root / "latest").symlink_to("photos")
         (root / "video.mp4").write_bytes(os.urandom(1 << 20))
         back_up_to(node, node.directory / "spare")
@@ -84,6 +85,12 @@ def test_incomplete_listing_is_an_error(page: Page) -> None:
     page.get_by_role("button", name="Files in").click()
     expect(page.get_by_text("before the list was complete")).to_be_visible()
     expect(button(page, "Download all")).to_be_disabled()
+
+
+def test_name_that_is_not_utf8_is_explained_before_any_download(page: Page) -> None:
+    page.get_by_role("button", name="Files in").first.click()
+    button(page, "Download caf\N{REPLACEMENT CHARACTER}.txt").click()
+    expect(page.get_by_text("its name is not valid UTF-8: download its parent directory")).to_be_visible()
 
 
 def test_browser_discards_a_download_that_breaks(page: Page, shoald: Daemon) -> None:

@@ -133,8 +133,21 @@ def test_tall_form_keeps_its_input_and_scrolls_to_its_error(page: Page) -> None:
     textbox(page, "Name").dispatch_event("cancel")  # as a file input does when its chooser is canceled
     expect(textbox(page, "Name")).to_have_value("typed")
 
-    page.route("**/volumes/targets", lambda route: route.fulfill(status=503, json={"message": "no leader"}), times=1)
+    # The page also reloads the list from this path, which could use up a route for one request.
+    page.route("**/volumes/targets", lambda route: route.fulfill(status=503, json={"message": "no leader"}))
     textbox(page, "Name").press("Enter")
-    expect(page.get_by_text("no leader")).to_be_in_viewport()
+    expect(page.get_by_role("dialog").get_by_text("no leader")).to_be_in_viewport()
+    page.unroute("**/volumes/targets")
     page.keyboard.press("Escape")
     expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+def test_target_whose_name_has_two_keys_cannot_be_removed(page: Page) -> None:
+    shared = {"Name": "twin", "Repository": "/mnt/cluster", "Env": [], "Cluster": True}
+    targets = [shared, shared | {"Repository": "/mnt/node", "Cluster": False}, shared | {"Name": "single"}]
+    page.route("**/shoal/v1/volumes/targets", lambda route: route.fulfill(json=targets))
+    page.reload()
+
+    expect(button(page, "Remove single")).to_be_visible()
+    expect(button(page, "Key of twin")).to_have_count(2)
+    expect(button(page, "Remove twin")).to_have_count(0)

@@ -81,6 +81,23 @@ def test_overview_shows_exactly_the_findings_of_status(cluster, page, services):
     expect(rows).to_have_count(0)
 
 
+def test_overview_lists_a_load_notice_while_the_cluster_stays_healthy(cluster, page):
+    """A real notice takes ten minutes, so the test adds one to the response."""
+    notice = {"Level": "warning", "Check": "load", "Text": "CPU usage has been high", "Remedy": "add capacity"}
+    notice |= {"SubjectType": "node", "Subject": "node1", "Stack": "", "InProgress": False}
+    status = cluster[0].call_api("/shoal/v1/cluster/status") | {"Problems": [], "Notices": [notice]}
+    navigate(page, "")
+    rows = page.get_by_role("region", name="Problems").get_by_role("listitem")
+
+    page.route("**/cluster/status", lambda route: route.fulfill(json=status))
+    try:
+        expect(rows).to_contain_text([notice["Text"]])
+        expect(page.get_by_role("heading", name="Cluster is healthy")).to_be_visible()
+    finally:
+        page.unroute("**/cluster/status")
+    expect(rows).to_have_count(0)
+
+
 def test_scaling(page, services):
     id = services.create("web")
     navigate(page, "services", id)
@@ -349,7 +366,8 @@ def test_add_test_and_remove_notification_receiver(page, cluster):
     button(dialog, "Add").click()
     expect(page.get_by_role("cell", name="https://127.0.0.1:1", exact=True)).to_be_visible()
     button(page, "Test").click()
-    expect(page.get_by_text("failed to send notification to https://127.0.0.1:1")).to_be_visible()
+    expect(page.locator(".toasts")).to_contain_text("failed to send notification to https://127.0.0.1:1")
+    expect(page.get_by_role("table", name="Receivers")).to_contain_text("failing")
     button(page, "Remove").click()
     button(page.get_by_role("dialog"), "Remove").click()
     expect(page.get_by_text("No notification receivers")).to_be_visible()
@@ -403,7 +421,7 @@ def test_volume_replication_backup_move_and_removal(cluster, page, services, tmp
     node.call_api("/shoal/v1/volumes/targets", method="POST", body={"Name": "nas", "Repository": str(tmp_path / "nas")})
     services.create("db", "--mount", "type=volume,source=data,target=/data,volume-label=shoal.copies=1")
     navigate(page, "volumes")
-    row = page.get_by_role("table", name="Volumes").locator("tbody tr").filter(has_text="data")
+    row = page.get_by_role("table", name="Volumes").locator("tbody tr:not(.table-reason)").filter(has_text="data")
     expect(row).to_contain_text("replicated")
     row.get_by_role("link", name="data", exact=True).click()
     replicas = page.get_by_role("table", name="Replicas")

@@ -97,7 +97,7 @@ def test_repository_is_connected_after_mistakes(page: Page, shoald: Daemon, remo
     expect_rejected_value(page, "Branch", "missing", "not found")
     submit_field(page, "Branch", "main")
     expect(main).to_contain_text("Stack shop will also use compose.override.yaml")
-    expect(main).to_contain_text("Commits have the admin role")
+    expect(main).to_contain_text("Commits have the deploy role")
     expect(main).to_contain_text("changeme")
     page.get_by_label("PASSWORD", exact=True).fill(f"{PASSWORD}\n")
     page.get_by_label("SALT", exact=True).fill(MULTILINE_KEY)
@@ -174,7 +174,7 @@ def test_edits_keep_the_other_settings(page: Page, shoald: Daemon, remote: Remot
 
 
 def compose(settings: str = "") -> str:
-    return f"services: {{web: {{image: 'localhost:5000/blog', deploy: {{replicas: 0}}, {settings}}}}}"
+    return f"services: {{web: {{image: 'localhost:5000/app', deploy: {{replicas: 0}}, {settings}}}}}"
 
 
 def replace_files(remote: Remote, files: dict[str, str]) -> None:
@@ -325,3 +325,12 @@ def test_errors_name_no_flags(page: Page, shoald: Daemon, remote: Remote) -> Non
     )
     page.get_by_label("Stack name").fill("flagless")
     expect_rejected_value(page, "Deploy user", "nobody", "add or edit that user under Users")
+
+
+def test_admin_role_is_given_only_on_request(page: Page, shoald: Daemon, remote: Remote) -> None:
+    replace_files(remote, {"compose.yaml": compose("privileged: true, environment: [A=1]")})
+    page.get_by_label("Admin role").check()
+    inspect_repository(page, remote, {"Stack name": "agent"})
+    expect(page.locator("main")).to_contain_text("Commits have the admin role")
+    expect(page.locator("main")).to_contain_text("--admin")
+    assert deploy(page, shoald, "agent") == {"A=1"}

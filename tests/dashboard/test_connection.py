@@ -1,13 +1,17 @@
 """Tests what the page shows while its server is unreachable or silent, against a mock server."""
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, Request, expect
 
 from tests.dashboard.browser import navigate, unanswered_requests
 from tests.dashboard.live_node import button
 
 WATCH_PATH = "/shoal/v1/cluster/watch"
 UNKNOWN_OUTCOME = "The outcome is unknown"
+
+
+def is_receiver_write(request: Request) -> bool:
+    return request.method == "POST" and "/receivers?" in request.url
 
 
 def open_receiver_form(page: Page) -> None:
@@ -40,25 +44,27 @@ def test_silent_server_is_noticed_and_its_write_is_not_repeated(visit, serve):
     page.clock.install()
     page.reload()
     open_receiver_form(page)
-    with unanswered_requests(page, "**/receivers") as held:
-        with page.expect_request("**/receivers"):
+    with unanswered_requests(page, "**/receivers*") as held:
+        with page.expect_request(is_receiver_write):
             button(page.get_by_role("dialog"), "Add").click()
 
         with page.expect_websocket(lambda socket: WATCH_PATH in socket.url):
             page.clock.fast_forward(30_000)  # no keepalive arrives in this time
             expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(UNKNOWN_OUTCOME)
         expect(page.locator(".connection-banner")).to_have_count(0)
-        assert [route.request.method for route in held] == ["POST"]
+        assert [route.request.method for route in held].count("POST") == 1
 
 
 def test_error_of_a_closed_form_appears_as_a_toast(visit, serve):
     page = visit(serve(30).address)
     open_receiver_form(page)
     held = []
-    page.route("**/receivers", lambda route: held.append(route))
-    with page.expect_request("**/receivers"):
+    page.route(
+        "**/receivers*", lambda route: held.append(route) if is_receiver_write(route.request) else route.fallback()
+    )
+    with page.expect_request(is_receiver_write):
         button(page.get_by_role("dialog"), "Add").click()
-    button(page, "Cancel").click()
+    button(page, "Close").click()
     expect(page.get_by_role("dialog")).to_have_count(0)
     held[0].abort()
     expect(page.locator(".toast")).to_contain_text(UNKNOWN_OUTCOME)

@@ -8,11 +8,14 @@ TAG = {"tag": "1.0", "digest": "sha256:ab", "size": 1, "media_type": "", "at": N
 REFERENCE = {"Resource": "localhost:5000/app:1.0", "Kind": "service", "ID": "service0000", "Name": "shop_web"}
 
 
-def remove_after_consent(page: Page, harm: str, url: str) -> None:
+def remove_after_consent(page: Page, harm: str, url: str, name: str = "") -> None:
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_role("alert")).to_contain_text(harm)
     expect(button(dialog, "Remove")).to_be_disabled()
-    consent_checkbox(dialog).check()
+    if name:
+        dialog.get_by_label(f"Type {name} to confirm").fill(name)
+    else:
+        consent_checkbox(dialog).check()
     with page.expect_request(url) as sent:
         button(dialog, "Remove").click()
     assert sent.value.method == "DELETE"
@@ -32,7 +35,7 @@ def test_removing_a_node_with_the_only_copy_needs_consent_each_time(visit, serve
     remove_after_consent(page, harm, f"**/nodes/{node}")
 
 
-def test_removing_an_image_needs_consent_unless_only_a_rollback_uses_it(visit, serve):
+def test_removing_an_image_that_is_needed_takes_its_typed_name(visit, serve):
     server = serve(12)
     responses = server.mock.responses
     responses["/shoal/v1/registry/tags"] = [TAG]
@@ -41,9 +44,10 @@ def test_removing_an_image_needs_consent_unless_only_a_rollback_uses_it(visit, s
     dialog = page.get_by_role("dialog")
     button(page, "Remove 1.0").click()
     expect(dialog).to_contain_text("needed to roll back shop_web")
-    expect(button(dialog, "Remove")).to_be_enabled()
+    dialog.get_by_label("Type 1.0 to confirm").fill("1")
+    expect(button(dialog, "Remove")).to_be_disabled()
     button(dialog, "Cancel").click()
 
     responses["/shoal/v1/cluster/references"] = [REFERENCE | {"Reason": "spec"}]
     button(page, "Remove 1.0").click()
-    remove_after_consent(page, "shop_web will fail to start", "**/registry/manifests?*")
+    remove_after_consent(page, "shop_web will fail to start", "**/registry/manifests?*", name="1.0")

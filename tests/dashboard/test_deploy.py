@@ -96,7 +96,7 @@ def test_new_database_port_needs_consent_once(page: Page) -> None:
     expect(button(page, "Deploy open")).to_be_disabled()
     consent_checkbox(page).check()
     button(page, "Deploy open").click()
-    expect(page.get_by_text("Deployed open (revision 1).")).to_be_visible()
+    expect(page.get_by_text("Deploying open (revision 1).")).to_be_visible()
 
     show_plan(page, "open", publish_database(15433).replace("busybox", "busybox, init: true"))
     expect(button(page, "Deploy open")).to_be_enabled()
@@ -109,7 +109,7 @@ def test_stack_that_is_not_strict_only_warns(page: Page, shoald: Daemon) -> None
     expect(page.get_by_text("publishes PostgreSQL on port 15434")).to_have_count(1)
     expect(consent_checkbox(page)).to_have_count(0)
     button(page, "Deploy staging").click()
-    expect(page.get_by_text("Deployed staging (revision 1).")).to_be_visible()
+    expect(page.get_by_text("Deploying staging (revision 1).")).to_be_visible()
 
 
 def test_stop_that_appears_after_the_plan_keeps_the_edits(page: Page, shoald: Daemon, tmp_path: Path) -> None:
@@ -129,7 +129,7 @@ def test_stop_that_appears_after_the_plan_keeps_the_edits(page: Page, shoald: Da
 
     consent_checkbox(page).check()
     button(page, "Deploy race").click()
-    expect(page.get_by_text("Deployed race (revision 3).")).to_be_visible()
+    expect(page.get_by_text("Deploying race (revision 3).")).to_be_visible()
 
 
 def test_the_file_of_a_stack_can_be_edited(page: Page) -> None:

@@ -48,7 +48,7 @@ def visit(browser: Browser, shoald: Daemon, client: DomainClient, tmp_path: Path
 def token(shoald: Daemon) -> Iterator[str]:
     yield shoald.call_api(USERS_PATH, "POST", body={"Name": "ann", "Role": "admin"})["Token"]
     for user in shoald.call_api(USERS_PATH):
-        shoald.call_api(f"{USERS_PATH}/{user['ID']}", "DELETE")
+        shoald.call_api(f"{USERS_PATH}/{user['ID']}?force=1", "DELETE")
 
 
 def log_in(page: Page, token: str) -> None:
@@ -102,12 +102,17 @@ def test_unavailable_manager_does_not_sign_the_user_out(
     shoald.start()
     expect(banner).to_be_hidden()
 
-    page.route("**/dashboard/session", lambda route: route.fulfill(status=503, json={"message": "no quorum"}), times=1)
+    page.route("**/dashboard/session", lambda route: route.fulfill(status=503, json={"message": "no quorum"}))
     page.reload()
+    expect(button(page, "Retry")).to_be_visible()
+    page.unroute("**/dashboard/session")
     button(page, "Retry").click()
     expect(button(page, "Log out ann")).to_be_visible()
 
-    page.route("**/dashboard/session", lambda route: route.abort(), times=1)
+    # The page also checks its session in the background.
+    page.route(
+        "**/dashboard/session", lambda route: route.abort() if route.request.method == "DELETE" else route.fallback()
+    )
     button(page, "Log out ann").click()
     expect(page.get_by_role("alert")).to_contain_text("the cluster did not confirm")
     assert "shoal_" not in page.evaluate("JSON.stringify(localStorage)")

@@ -158,7 +158,7 @@ def connect_repository(page: Page, url: str) -> str:
     fill_fields(page, {"Access token": GIT_TOKEN})
     button(page, "Continue").click()
 
-    expect(page.locator("main")).to_contain_text("Commits have the admin role")
+    expect(page.locator("main")).to_contain_text("Commits have the deploy role")
     fill_fields(page, VARIABLES)
     button(page, "Connect and deploy").click()
 

@@ -84,7 +84,7 @@ def site(shoald: Daemon, tmp_path: Path) -> Iterator[Site]:
         try:
             until(lambda: run(*shoald.inside("curl", "-sf", f"{url}HEAD"), check=False), "the server listens")
             site.shoal("env", "set", "-p", "shop", "COLOR=red", "SMTP=first")
-            site.shoal("stack", "follow", "-p", "shop", "--every", "1h", url)
+            site.shoal("stack", "follow", "--admin", "-p", "shop", "--every", "1h", url)
             site.shoal("stack", "sync", "--approve", "shop")
             yield site
         finally:
@@ -247,7 +247,7 @@ def test_admin_approves_only_the_changes_that_the_review_shows(browser: Browser,
     with open_stack(browser, team, "deploy", "admin") as (teammate, admin):
         open_route(teammate, "stacks/shop/variables")
         button(teammate, "Change SMTP").click()
-        expect(teammate.get_by_role("dialog")).to_contain_text("only the deploy role until an admin approves")
+        expect(teammate.get_by_role("dialog")).to_contain_text("only your permissions until an admin approves")
         confirm(teammate, "Cancel")
         change_variable(teammate, "SMTP", "second")
 

@@ -88,7 +88,7 @@ def test_history_search_finds_lines_of_removed_tasks(page: Page, shoald: Daemon)
         "KILL",
         "busybox",
     )
-    shoald.docker(*create, "sh", "-c", "echo 'Timeout (old)'; echo other; sleep 100000")
+    shoald.docker(*create, "sh", "-c", "seq 60; echo 'Timeout (old)'; echo other; sleep 100000")
     until(lambda: "other" in shoald.docker("service", "logs", "again"), "the first task has logged")
     shoald.docker("service", "rm", "again")
     until(lambda: not shoald.docker("ps", "-aq", "--filter", "name=again"), "its container is removed")
@@ -100,6 +100,12 @@ def test_history_search_finds_lines_of_removed_tasks(page: Page, shoald: Daemon)
     button(page, "Search history").click()
     expect(lines).to_have_text(["Timeout (old)"])
     expect(page.locator(".logs-task", has_text="again.1")).to_be_visible()
+    button(page, "Context").click()
+    expect(page.locator(".logs-state")).to_contain_text("Log complete: 52 lines")
+    expect(page.locator(".logs-line.current mark")).to_be_in_viewport()
+    assert lines.all_inner_texts()[-3:] == ["60", "Timeout (old)", "other"]
+    button(page, "Back to matches").click()
+    expect(lines).to_have_text(["Timeout (old)"])
     button(page, "Back to live").click()
     expect(lines).to_have_text(["current"])
 
@@ -114,6 +120,32 @@ def test_search_highlights_and_filters_lines(page: Page) -> None:
     expect(page.locator(".logs-line.current mark")).to_have_text("count 2 ")
     page.get_by_label("Matches only").check()
     expect(page.locator(".logs-line[data-line]")).to_have_count(2)
+
+
+def test_match_in_the_newest_line_is_highlighted(page: Page) -> None:
+    select_by_label(page, "Service", "screen")
+    expect(page.locator(".logs-text").filter(has_text="on a screen")).to_be_visible()
+    page.get_by_label("Search logs").fill("screen")
+    expect(page.locator(".logs-line mark")).to_have_text(["screen"])
+
+
+def test_filter_that_hides_every_line_is_not_reported_as_no_output(page: Page) -> None:
+    select_by_label(page, "Service", "screen")
+    select_by_label(page, "Levels", "Errors")
+    expect(page.locator(".logs-state")).to_have_text("Live. No line matches the filter, which hides 1 line.")
+
+
+def test_context_of_a_live_match_has_only_its_task(page: Page) -> None:
+    select_by_label(page, "Service", "talk")
+    page.get_by_label("Search logs").fill("count 2 ")
+    page.get_by_label("Matches only").check()
+    rows = page.locator(".logs-line[data-line]")
+    rows.filter(has_text="talk.2").get_by_role("button", name="Context").click()
+    expect(page.locator(".logs-line.current mark")).to_be_in_viewport()
+    expect(rows.filter(has_text="count 1 green")).to_be_visible()
+    expect(rows.filter(has_text="talk.1")).to_have_count(0)
+    button(page, "Back to matches").click()
+    expect(rows).to_have_count(2)
 
 
 def test_stack_logs_filter_by_level_and_field(page: Page) -> None:

@@ -332,3 +332,13 @@ def test_stack_names_and_alerts_fit_a_phone(visit, serve):
     expect(page.get_by_text("cannot obtain a certificate")).to_be_visible()
     find_overflow = "all => all.filter(box => box.scrollWidth > box.clientWidth).map(box => box.textContent)"
     assert page.locator("main, th, td").evaluate_all(find_overflow) == []
+
+
+def test_button_bar_of_a_dialog_spans_its_width_on_a_phone(visit, serve):
+    """The dialog is a descendant of the page header, whose own buttons have a width on a phone."""
+    page = visit(f"{serve(12).address}#/services/service0000", **PHONE)
+    page.get_by_role("button", name="Scale", exact=True).click()
+    dialog = page.get_by_role("dialog")
+    bar = dialog.locator(".actions.end")
+    expect(bar.get_by_role("button", name="Cancel")).to_be_visible()
+    assert bar.bounding_box()["width"] == pytest.approx(dialog.locator(".dialog-body").bounding_box()["width"])

@@ -71,7 +71,7 @@ def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -
             expect(button(page, "Log out ann")).to_be_visible()
             _check_cli_login(shoald, page, tmp_path)
             page.goto(f"https://{shoald.address}:2376/dashboard/")
-            shoald.shoal("user", "rm", "ann")
+            shoald.shoal("user", "rm", "--yes", "ann")
             expect(page.get_by_label("Access token")).to_be_visible()
 
 

@@ -108,6 +108,8 @@ def test_denied_pull_is_fixed_with_its_button(page: Page, shoald: Daemon, servic
     expect(dialog.get_by_label("Registry", exact=True)).to_have_attribute("aria-invalid", "true")
     button(dialog, "Cancel").click()
     button(page, f"Remove {registry}").click()
+    expect(dialog).to_contain_text("New tasks of app may fail")
+    dialog.get_by_label(f"Type {registry} to confirm").fill(registry)
     button(dialog, "Remove").click()
     expect(page.get_by_text(f"Removed the credentials for {registry}.")).to_be_visible()
     assert shoald.call_api("/shoal/v1/cluster/accounts") == []
@@ -132,7 +134,8 @@ def test_active_alert_has_the_button_of_its_problem(
 def test_followed_stack_gets_credentials_and_its_token_is_in_use(
     page: Page, shoald: Daemon, services: Services, registry: str, repository_url: str
 ) -> None:
-    shoald.shoal("stack", "follow", "-p", "site", "--secret", "git-token", repository_url)
+    # Only the admin role can use a registry on loopback.
+    shoald.shoal("stack", "follow", "--admin", "-p", "site", "--secret", "git-token", repository_url)
     problem = find_problem(page, "denied access to an image of stack site.")
     expect(problem).not_to_contain_text("Error response from daemon")
     button(problem, "Store credentials").click()
@@ -148,6 +151,9 @@ def test_followed_stack_gets_credentials_and_its_token_is_in_use(
     expect(page.get_by_role("row", name="git-token")).to_contain_text("site (Git access)")
     button(page, "Remove git-token").click()
     expect(page.get_by_role("dialog")).to_contain_text("Stack site reads its Git repository with it")
+    expect(button(page.get_by_role("dialog"), "Remove")).to_be_disabled()
+    page.get_by_label("Type git-token to confirm").fill("git-token")
+    expect(button(page.get_by_role("dialog"), "Remove")).to_be_enabled()
     button(page, "Cancel").click()
     assert shoald.shoal("secret", "rm", "git-token").returncode == 0
     shoald.shoal("stack", "follow", "--stop", "site")

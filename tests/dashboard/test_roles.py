@@ -1,6 +1,7 @@
 """Tests that the setup forms give each role exactly what its commands allow, on both of the dashboard's servers."""
 
 import json
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 
@@ -35,6 +36,7 @@ def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Team]:
         node.start()
         node.call_api(f"{CLUSTER}/api", "POST", body={})
         node.docker("secret", "create", "git-token", "-", stdin="token")
+        node.docker("config", "create", "settings", "-", stdin="text")
         node.call_api(f"{CLUSTER}/stacks/site/follow", "POST", body={"URL": REPOSITORY})
         for stack in ("shop", "blog"):
             node.docker("tag", "busybox", f"localhost:5000/{stack}")
@@ -195,6 +197,18 @@ def test_pages_offer_only_allowed_actions(team_browser: Browser, sessions: Sessi
         check_cluster_pages(page, role)
 
 
+def test_viewer_is_offered_no_repair_or_removal(team: Team, team_browser: Browser, sessions: Sessions) -> None:
+    session = sessions["view"]["manager"]
+    storage = {"origin": session.origin, "localStorage": [{"name": "shoal.token", "value": session.token}]}
+    with checked_pages(team_browser) as visit:
+        page = visit(f"{session.origin}/dashboard/", ignore_https_errors=True, storage_state={"origins": [storage]})
+        pages = {"network": "Checked 1 node", "images": "blog", "images/shop": "latest", "configs": "settings"}
+        for route, loaded_text in pages.items():
+            open_route(page, route)
+            expect(page.locator("main")).to_contain_text(loaded_text, timeout=60_000)
+            expect(page.get_by_role("button", name=re.compile("^(Repair|Prune|Remove|Show) ?"))).to_have_count(0)
+
+
 def test_metrics_role_can_open_neither_dashboard(team: Team, team_browser: Browser) -> None:
     denial = "(role metrics) is not allowed"
     exit_code, output = team.run_command("metrics", "dashboard --no-browser")
@@ -205,7 +219,7 @@ def test_metrics_role_can_open_neither_dashboard(team: Team, team_browser: Brows
         page = visit(f"{team.manager_origin}/dashboard/", ignore_https_errors=True)
         page.get_by_label("Access token").fill(team.tokens["metrics"])
         button(page, "Log in").click()
-        expect(page.get_by_role("alert")).to_contain_text(denial)
+        expect(page.get_by_role("alert")).to_contain_text(f"{denial} to open the dashboard")
 
 
 def test_empty_cluster_offers_the_setup_steps_only_to_admins(visit, serve) -> None:

@@ -31,7 +31,7 @@ def shoald() -> Iterator[Daemon]:
 def remove_access(shoald: Daemon) -> Iterator[None]:
     yield
     for user in shoald.call_api(USERS_PATH):
-        shoald.call_api(f"{USERS_PATH}/{user['ID']}", "DELETE")
+        shoald.call_api(f"{USERS_PATH}/{user['ID']}?force=1", "DELETE")
     assert shoald.shoal("cluster", "api", "disable").returncode == 0
     until(lambda: not shoald.call_api("/shoal/v1/address")["IsListening"], "the port is closed")
 
@@ -162,6 +162,23 @@ def test_edit_sends_what_the_shown_command_does(page: Page, shoald: Daemon, tmp_
     expect(shown_text(page, "Equivalent command")).to_have_text("shoal user update alice --role view")
     button(page, "Save").click()
     expect(page.get_by_role("row", name="alice view")).to_be_visible()
+
+
+def test_last_admin_needs_consent(page: Page, shoald: Daemon) -> None:
+    shoald.call_api(USERS_PATH, "POST", body={"Name": "ann", "Role": "admin"})
+    page.reload()
+    dialog = page.get_by_role("dialog")
+    button(page, "Edit ann").click()
+    dialog.get_by_label("Role").select_option("view")
+    expect(dialog).to_contain_text("Without ann, no admin can sign in")
+    expect(button(page, "Save")).to_be_disabled()
+    button(page, "Cancel").click()
+
+    button(page, "Remove ann").click()
+    expect(button(page, "Remove")).to_be_disabled()
+    dialog.get_by_label("Go ahead anyway").check()
+    button(page, "Remove").click()
+    expect(page.get_by_text("No users")).to_be_visible()
 
 
 def test_replacing_a_token_names_the_credentials_that_stay_valid(page: Page, shoald: Daemon) -> None:

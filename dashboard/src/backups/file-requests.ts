@@ -39,8 +39,18 @@ export async function fetchBackupFiles(
   throw new Error("The server closed the connection before the list was complete.");
 }
 
+/** Throws if the server cannot read the path. The browser would report that only as a failed download. */
+async function checkReadable(location: BackupLocation, Path: string): Promise<void> {
+  const controller = new AbortController();
+  await postForJsonLines(`${BACKUPS_PATH}/files`, { ...location, Path }, controller.signal);
+  controller.abort();
+}
+
 /** Hands the download to the browser, which streams it to disk, and marks it as failed if the transfer breaks. */
-export async function downloadBackupFile({ Volume, Target, At, On }: BackupLocation, path: string): Promise<void> {
+export async function downloadBackupFile(location: BackupLocation, path: string): Promise<void> {
+  await checkReadable(location, path);
+
+  const { Volume, Target, At, On } = location;
   const query = new URLSearchParams({ volume: Volume, target: Target, at: At, on: On, path });
   const anchor = document.createElement("a");
   anchor.href = (await withTicket(`${BACKUPS_PATH}/download?${query}`)).href;

@@ -1,5 +1,8 @@
 import { useEffect, useRef, useState } from "preact/hooks";
+import { ActionButton } from "../ui/action-button";
+import { useLoader } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
+import { DialogActions } from "../ui/dialog-actions";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
 import { type Column, Table } from "../ui/table";
@@ -27,15 +30,12 @@ function displayName(path: string): string {
 }
 
 function useFiles(location: BackupLocation, path: string): { files?: BackupFile[]; error?: string } {
-  const [result, setResult] = useState<{ path: string; files?: BackupFile[]; error?: string }>();
-  useEffect(() => {
-    const controller = new AbortController();
-    fetchBackupFiles(location, path, controller.signal).then(
-      (files) => controller.signal.aborted || setResult({ path, files }),
-      (error: Error) => controller.signal.aborted || setResult({ path, error: error.message }),
-    );
-    return () => controller.abort();
-  }, [location.At, location.On, path]);
+  const load = async (stop: AbortSignal) => ({ path, files: await fetchBackupFiles(location, path, stop) });
+  const [result, error] = useLoader(`${location.At} ${location.On} ${path}`, load, {
+    isSnapshot: true,
+    isFailureFinal: true,
+  });
+  if (error) return { error };
   return result?.path === path ? result : {};
 }
 
@@ -79,9 +79,9 @@ export function FilesDialog({ snapshot, target, node, onClose }: Props) {
   const downloadCell = ({ Path, Type }: BackupFile) => {
     if (Type !== "file" && Type !== "dir") return <span class="hint">{Type}</span>;
     return (
-      <button class="small" aria-label={`Download ${displayName(Path)}`} onClick={() => download(Path)}>
+      <ActionButton class="small" aria-label={`Download ${displayName(Path)}`} onClick={() => download(Path)}>
         Download
-      </button>
+      </ActionButton>
     );
   };
   const columns: Column<BackupFile>[] = [
@@ -114,12 +114,12 @@ export function FilesDialog({ snapshot, target, node, onClose }: Props) {
         {files?.length === 0 && <EmptyState title="This directory is empty" />}
         {!!files?.length && <Table label="Files" rows={files} rowKey={({ Path }) => Path} columns={columns} />}
       </div>
-      <div class="actions end">
-        <button disabled={!files} onClick={() => download(path)}>
+      <DialogActions>
+        <ActionButton disabled={!files} onClick={() => download(path)}>
           Download all
-        </button>
+        </ActionButton>
         <button onClick={onClose}>Close</button>
-      </div>
+      </DialogActions>
     </Dialog>
   );
 }

@@ -1,6 +1,7 @@
 /** Lists and restores backups with the requests of `shoal volume snapshots` and `shoal volume restore`. */
-import { formatProgress, getJson, postWithProgress, sendJson } from "../api";
+import { type ProgressMessage, formatProgress, getJson, postForJsonLines, postWithProgress, sendJson } from "../api";
 import type { ReportProgress } from "../ui/toast";
+import type { NodeFailure } from "../ui/unreachable-nodes";
 
 export const BACKUPS_PATH = "/shoal/v1/volumes";
 const POLL_INTERVAL_MS = 500;
@@ -16,6 +17,14 @@ export interface Snapshot {
   Node: string; // ID of the node that took it
   Time: string;
   Tags: string[];
+  Size?: number | null; // unknown for the backups of earlier releases
+  StoredOn?: string[]; // IDs of the nodes that have it in their own directory; empty if every node can read it
+  Target: string; // set by `fetchSnapshots`
+}
+
+export interface SnapshotListing {
+  Snapshots: Snapshot[];
+  Unreachable: NodeFailure[];
 }
 
 export interface RestoreRequest {
@@ -38,10 +47,30 @@ interface RestoreStatus {
   Message: string;
 }
 
-/** Returns the backups of one volume, or of all if `Volume` is "", newest first. */
-export async function fetchSnapshots(Target: string, Volume: string): Promise<Snapshot[]> {
-  const snapshots = await sendJson<Snapshot[]>("POST", `${BACKUPS_PATH}/snapshots`, { Target, Volume });
-  return snapshots.reverse();
+/** Returns the backups of one volume, or of all if `Volume` is "". */
+export async function fetchSnapshots(Target: string, Volume: string): Promise<SnapshotListing> {
+  const listing = await sendJson<SnapshotListing>("POST", `${BACKUPS_PATH}/snapshots?nodes=1`, { Target, Volume });
+  return { ...listing, Snapshots: listing.Snapshots.map((snapshot) => ({ ...snapshot, Target })) };
+}
+
+/** Backs up a volume. Aborting `signal` closes the connection, which stops the backup on its node. */
+export async function backUpVolume(
+  request: { Volume: string; Target: string; On: string },
+  report: ReportProgress,
+  signal: AbortSignal,
+): Promise<void> {
+  const messages = await postForJsonLines<ProgressMessage & { aux?: unknown }>(
+    `${BACKUPS_PATH}/backup`,
+    request,
+    signal,
+  );
+  let isSaved = false;
+  for await (const message of messages) {
+    if (message.error) throw new Error(message.error);
+    if (message.status) report(formatProgress(message));
+    isSaved ||= Boolean(message.aux);
+  }
+  if (!isSaved) throw new Error("The connection closed before the backup was complete.");
 }
 
 /** Returns what the user should know before a restore. If this request fails, the restore reports the cause. */

@@ -3,10 +3,12 @@ import { nodes, services } from "../live";
 import type { Service } from "../state";
 import { ConsentNotice, useConsent } from "../ui/consent";
 import { Dialog } from "../ui/dialog";
-import { Form } from "../ui/form";
+import { nameFields } from "../ui/flags";
+import { FieldError, Form } from "../ui/form";
 import { AbsoluteTime } from "../ui/time";
 import { runWithProgress } from "../ui/toast";
 import { type Volume, toUnixSeconds } from "../volumes/cluster";
+import { fetchVolumes } from "../volumes/use-volumes";
 import {
   type RestorePlan,
   type Snapshot,
@@ -18,11 +20,20 @@ import {
 
 interface Props {
   snapshot: Snapshot;
-  target: string;
   /** The volume that has the backup's name, unless it was removed. */
   volume: Volume | undefined;
   onClose: () => void;
   onRestored: () => unknown;
+}
+
+const RESERVE_LABEL = "Use the disk space that is reserved for applications";
+
+const nameRestoreFields = (text: string): string => nameFields(text, { "--use-reserve": RESERVE_LABEL });
+
+/** The restoring node checks only its own volumes. */
+async function checkNameIsFree(name: string): Promise<void> {
+  const nodes = (await fetchVolumes()).find(({ Name }) => Name === name)?.Nodes ?? [];
+  if (nodes[0]) throw new FieldError("To", `Volume ${name} already exists on ${nodes[0].Name}. Choose another name.`);
 }
 
 /** Returns whether a service has run to completion. Starting it would run it again, on the restored data. */
@@ -34,11 +45,15 @@ function findServicesToStop({ Services }: Volume): Service[] {
   return [...services.value.values()].filter((service) => Services.includes(service.name) && !hasFinished(service));
 }
 
-/** Returns the name of the node that has the volume, or "" if the user must choose a node. */
-function findVolumeNode(volume: Volume): string {
-  const { Home, Nodes } = volume;
-  if (Home) return volume.HomeState === "ready" ? Home : "";
-  return Nodes.length === 1 && Nodes[0]!.State === "ready" ? Nodes[0]!.Name : "";
+/** Returns the node that has the volume, or undefined if the user must choose a node. */
+function findVolumeNode({ Home, HomeID = "", HomeState, Nodes }: Volume): { id: string; name: string } | undefined {
+  if (Home) return HomeState === "ready" ? { id: HomeID, name: Home } : undefined;
+  const [node] = Nodes;
+  return Nodes.length === 1 && node?.State === "ready" ? { id: node.ID, name: node.Name } : undefined;
+}
+
+function canRead(node: string, { StoredOn = [] }: Snapshot): boolean {
+  return !StoredOn.length || StoredOn.includes(node);
 }
 
 function ReplacementWarning({ volume, node }: { volume: Volume; node: string }) {
@@ -61,31 +76,35 @@ function ReplacementWarning({ volume, node }: { volume: Volume; node: string }) 
 }
 
 /** Confirms and starts a restore, either in place of the volume's data or into a new volume. */
-export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }: Props) {
+export function RestoreDialog({ snapshot, volume, onClose, onRestored }: Props) {
   const [isCopy, setIsCopy] = useState(false);
   const [newName, setNewName] = useState(volume ? `${snapshot.Volume}-restored` : snapshot.Volume);
-  const readyNodes = [...nodes.value.values()].filter(({ state }) => state === "ready");
-  const [chosenNode, setChosenNode] = useState(readyNodes.find(({ id }) => id === snapshot.Node)?.id ?? "");
-  const volumeNode = volume ? findVolumeNode(volume) : "";
-  const replaces = volume !== undefined && !isCopy;
+  const readers = [...nodes.value.values()].filter(({ id, state }) => state === "ready" && canRead(id, snapshot));
+  const defaultNode = readers.find(({ id }) => id === snapshot.Node) ?? (readers.length === 1 ? readers[0] : undefined);
+  const [chosenNode, setChosenNode] = useState(defaultNode?.id ?? "");
+  const holder = volume && findVolumeNode(volume);
+  const isOutOfReach = holder !== undefined && !canRead(holder.id, snapshot);
+  const volumeNode = holder && !isOutOfReach ? holder.name : "";
+  const replaces = volume !== undefined && !isCopy && !isOutOfReach;
   const name = replaces ? snapshot.Volume : newName;
   const request = {
     Volume: snapshot.Volume,
-    Target: target,
+    Target: snapshot.Target,
     At: `snapshot:${snapshot.ID}`,
     To: name,
     On: volumeNode ? "" : chosenNode,
   };
   const [checked, setChecked] = useState({ request: "", plan: {} as RestorePlan });
   const plan = checked.request === JSON.stringify(request) ? checked.plan : {};
-  const warnings = plan.Warnings ?? [];
-  const consent = useConsent(listRestoreHarms(plan, replaces));
+  const warnings = (plan.Warnings ?? []).map(nameRestoreFields);
+  const consent = useConsent(listRestoreHarms(plan, replaces).map(nameRestoreFields));
   const notes = warnings.filter((warning) => !consent.harms.includes(warning));
   const [usesReserve, setUsesReserve] = useState(false);
   const isOpen = useRef(true);
   useEffect(() => () => void (isOpen.current = false), []);
 
   const submit = async (): Promise<void> => {
+    if (!replaces) await checkNameIsFree(name);
     if (warnings.length === 0) {
       const found = await fetchRestorePlan(request);
       setChecked({ request: JSON.stringify(request), plan: found });
@@ -101,6 +120,7 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
   return (
     <Dialog title={`Restore ${snapshot.Volume}?`} onClose={onClose}>
       <Form
+        flags={replaces ? {} : { "--to": "Name" }}
         action={replaces ? "Replace data" : "Restore"}
         canSubmit={consent.isGiven}
         danger={replaces}
@@ -108,10 +128,17 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
         onCancel={onClose}
       >
         <p>
-          Backup {snapshot.ID.slice(0, 8)} in {target} was taken on <AbsoluteTime time={toUnixSeconds(snapshot.Time)} />
-          .{snapshot.Tags.includes("empty") && <strong> It contains no files.</strong>}
+          Backup {snapshot.ID.slice(0, 8)} in {snapshot.Target} was taken on{" "}
+          <AbsoluteTime time={toUnixSeconds(snapshot.Time)} />.
+          {snapshot.Tags.includes("empty") && <strong> It contains no files.</strong>}
         </p>
-        {volume && (
+        {isOutOfReach && (
+          <p>
+            It is in a directory on {readers.map(({ name }) => name).join(", ")}, which {holder.name} cannot read, so it
+            is restored into a new volume.{volume?.Home && " To replace the data instead, move the volume there first."}
+          </p>
+        )}
+        {volume && !isOutOfReach && (
           <label class="inline">
             <input
               type="checkbox"
@@ -137,7 +164,7 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
             Node
             <select required value={chosenNode} onChange={(event) => setChosenNode(event.currentTarget.value)}>
               <option value="">Choose a node</option>
-              {readyNodes.map(({ id, name }) => (
+              {readers.map(({ id, name }) => (
                 <option key={id} value={id}>
                   {name}
                 </option>
@@ -158,7 +185,7 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
               checked={usesReserve}
               onChange={(event) => setUsesReserve(event.currentTarget.checked)}
             />
-            Use the disk space that is reserved for applications
+            {RESERVE_LABEL}
           </label>
         )}
       </Form>

@@ -16,9 +16,10 @@ export function chooseSecretName(stack: string, taken: readonly string[]): strin
   return name;
 }
 
-export function followCommands(stack: string, { URL, Branch, Path, User, Secret }: FollowSettings): string[] {
+export function followCommands(stack: string, { URL, Branch, Path, User, Secret, Role }: FollowSettings): string[] {
   const flags = Object.entries({ "--branch": Branch, "--path": Path, "--user": User, "--secret": Secret });
   const words = flags.flatMap(([flag, value]) => (value ? [flag, value] : []));
+  if (Role === "admin") words.push("--admin");
   const follow = shellCommand(["shoal", "stack", "follow", "-p", stack, ...words, hideLogin(URL)]);
   if (!Secret) return [follow];
   return [shellCommand(["shoal", "secret", "create", Secret, isSshUrl(URL) ? "deploy-key" : "token.txt"]), follow];

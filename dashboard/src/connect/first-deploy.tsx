@@ -34,7 +34,7 @@ function Progress({ details, deploy }: { details: StackDetails; deploy: Deploy |
   return (
     <>
       <ul aria-label="Deploy" aria-live="polite">
-        <RevisionItem revision={deploy} title={`Build ${deploy.Build}`} />
+        <RevisionItem stack={details.Name} revision={deploy} title={`Build ${deploy.Build}`} />
       </ul>
       {deploy.Status === "failed" && <FindingList stack={details.Name} />}
       {deploy.Status === "failed" && (

@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import type { FollowSettings } from "../stacks/history";
+import { Checkbox } from "../ui/checkbox";
 import { TextField } from "../ui/field";
 import { FieldError, Form } from "../ui/form";
 import { isSshUrl } from "./commands";
@@ -16,9 +17,11 @@ export const EMPTY_DRAFT = {
   ComposeFiles: "",
   Name: "",
   User: "",
+  isAdmin: false,
 };
 
 type Draft = typeof EMPTY_DRAFT;
+type TextKey = Exclude<keyof Draft, "isAdmin">;
 
 /** The settings with which the repository was read, and its project. */
 export interface InspectedRepository {
@@ -29,15 +32,16 @@ export interface InspectedRepository {
 }
 
 /** The two are kept apart, so that editing the URL never sends a private key as a token. */
-const keyFieldOf = (draft: Draft): keyof Draft => (isSshUrl(draft.URL) ? "sshKey" : "token");
+const keyFieldOf = (draft: Draft): TextKey => (isSshUrl(draft.URL) ? "sshKey" : "token");
 
 async function inspectDraft(draft: Draft): Promise<InspectedRepository> {
-  const settings = {
+  const settings: FollowSettings = {
     URL: draft.URL.trim(),
     Branch: draft.Branch.trim(),
     Path: draft.Path.trim(),
     User: draft.User.trim(),
   };
+  if (draft.isAdmin && !settings.User) settings.Role = "admin";
   const key = draft[keyFieldOf(draft)].trim();
   const composeFiles = draft.ComposeFiles.trim();
 
@@ -66,13 +70,18 @@ export function RepositoryForm({ draft, onChange, onInspected }: Props) {
     setUnusable(repository.project);
     throw new FieldError(ProjectErrorField, ProjectError);
   };
-  const bind = (name: keyof Draft) => ({
+  const bind = (name: TextKey) => ({
     name,
     value: draft[name],
     onInput: (value: string) => onChange({ [name]: value }),
   });
   return (
-    <Form action="Continue" canSubmit={Boolean(draft.URL.trim())} submit={submit}>
+    <Form
+      flags={{ "--user": "Deploy user", "--admin": "Admin role" }}
+      action="Continue"
+      canSubmit={Boolean(draft.URL.trim())}
+      submit={submit}
+    >
       <p>
         The cluster builds and deploys each new commit of a branch. Only the URL is required, and this step stores
         nothing.
@@ -97,12 +106,17 @@ export function RepositoryForm({ draft, onChange, onInspected }: Props) {
       )}
       <div class="connect-columns">
         <TextField {...bind("Name")} label="Stack name" hint="Default: the project's name." />
-        <TextField
-          {...bind("User")}
-          label="Deploy user"
-          hint="Limits commits to this user's permissions, instead of the admin role."
-        />
+        <TextField {...bind("User")} label="Deploy user" hint="Limits commits to this user's permissions." />
       </div>
+      {!draft.User.trim() && (
+        <div>
+          <Checkbox label="Admin role" checked={draft.isAdmin} onChange={(isAdmin) => onChange({ isAdmin })} />
+          <div class="hint">
+            For a project that needs a node's files, devices or network. Anyone who can push to the branch then controls
+            the cluster.
+          </div>
+        </div>
+      )}
     </Form>
   );
 }

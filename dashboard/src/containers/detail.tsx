@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { navigate, pageUrl } from "../router";
 import { canCall } from "../session";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { PropertyList } from "../ui/property-list";
 import { PageHeader } from "../ui/page-header";
@@ -37,7 +38,7 @@ function Actions({ container: { id, name, state }, reload }: { container: Contai
     await reload();
   };
   const button = (action: keyof typeof PAST_TENSE, title: string) =>
-    canCall(`POST /containers/{id}/${action}`) && <button onClick={() => void actionHandler(action)()}>{title}</button>;
+    canCall(`POST /containers/{id}/${action}`) && <ActionButton onClick={actionHandler(action)}>{title}</ActionButton>;
   return (
     <>
       <a class="button" href={pageUrl("logs", { container: id })}>
@@ -51,9 +52,9 @@ function Actions({ container: { id, name, state }, reload }: { container: Contai
       {isRunning ? button("stop", "Stop") : button("start", "Start")}
       {isRunning && button("restart", "Restart")}
       {canCall("DELETE /containers/{id}") && (
-        <button class="destructive" onClick={() => void remove()}>
+        <ActionButton class="destructive" onClick={remove}>
           Remove
-        </button>
+        </ActionButton>
       )}
     </>
   );

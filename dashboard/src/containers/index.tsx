@@ -1,10 +1,9 @@
-import { useCallback, useEffect, useState } from "preact/hooks";
 import { type PageProps, pageUrl } from "../router";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
 import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
-import { useEvents } from "../ui/data-hooks";
+import { useEvents, useLoader } from "../ui/data-hooks";
 import { Status } from "../ui/status";
 import { Notice } from "../ui/notice";
 import { TONE_RANK, compareNames } from "../ui/order";
@@ -14,12 +13,7 @@ import { ContainerDetail } from "./detail";
 import { type Container, listContainers, containerTone } from "./requests";
 
 export default function Containers({ segments: [id] }: PageProps) {
-  const [listing, setListing] = useState<Awaited<ReturnType<typeof listContainers>> | null>(null);
-  const [error, setError] = useState("");
-  const reload = useCallback(async () => {
-    await listContainers().then(setListing, (error: Error) => setError(error.message));
-  }, []);
-  useEffect(() => void reload(), []);
+  const [listing, error, reload] = useLoader("containers", listContainers);
   useEvents(["container"], reload);
   if (error) return <LoadError reason={error} />;
   if (!listing) return <LoadingPage title="Containers" />;
@@ -42,11 +36,12 @@ export default function Containers({ segments: [id] }: PageProps) {
       {listing.containers.length ? (
         <ContainerTable containers={listing.containers} />
       ) : (
-        <EmptyState title="No standalone containers">
-          Containers started with <code>docker run</code> or <code>docker compose</code> appear here, from this node and
-          from nodes that run <code>shoald --managers-reach all</code>.
-        </EmptyState>
+        <EmptyState title="No standalone containers" />
       )}
+      <p class="hint">
+        This page lists the containers of <code>docker run</code> and <code>docker compose</code> on this node, and on
+        nodes that run <code>shoald --managers-reach all</code>. Other nodes do not share theirs.
+      </p>
     </>
   );
 }

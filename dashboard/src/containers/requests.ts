@@ -64,8 +64,8 @@ export async function listContainers(): Promise<{ containers: Container[]; warni
   const remote = await getJson<{ Containers: ContainerSummary[]; Warnings: string[] }>(
     "/shoal/v1/containers?all=1",
   ).catch((error: unknown) => {
-    if (error instanceof ApiError && error.status) return { Containers: [], Warnings: [] }; // not a manager node
-    throw error;
+    if (!(error instanceof ApiError && error.status)) throw error;
+    return { Containers: [], Warnings: [`Only this node's containers are listed: ${error.message}`] };
   });
   const byId = new Map([...remote.Containers, ...local].map((summary) => [summary.Id, summary]));
   const nodes = new Map(remote.Containers.map(({ Id, Node }) => [Id, Node]));

@@ -1,8 +1,9 @@
-import { signal } from "@preact/signals";
 import { useLayoutEffect, useState } from "preact/hooks";
+import { accessScopedSignal } from "../access";
 import { ApiError } from "../api";
 import { stacks } from "../live";
 import { type PageProps, pageUrl } from "../router";
+import { ActionButton } from "../ui/action-button";
 import { ConsentNotice, useConsent } from "../ui/consent";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
@@ -11,23 +12,23 @@ import { ApprovalWarning } from "../stacks/approval-warning";
 import { ComposeEditor } from "./editor";
 import { RevisionPicker } from "./revision-picker";
 import { PlanView } from "./plan";
-import { RolloutProgress } from "./progress";
-import { type PendingPlan, planDeployment, planRollback } from "./pending-plan";
-import { type ComposeError, listComposeErrors } from "./steps";
+import { RevisionProgress } from "./progress";
+import { planDeployment, planRollback } from "./pending-plan";
+import { type PendingPlan, type Planner, RenewedPlanNotice, useReview } from "./review";
+import { type ComposeError, type Plan, listComposeErrors } from "./steps";
 
 /** Identifies the revision that a draft was loaded from. */
 const NO_BASE = { stack: "", revision: 0 };
 
 /** The draft is module state so that it survives navigation to other pages. `maskedText` is shown instead of `text`. */
-const draft = signal({ name: "", text: "", maskedText: "", isEdited: false, base: NO_BASE });
+const draft = accessScopedSignal({ name: "", text: "", maskedText: "", isEdited: false, base: NO_BASE });
 
 interface PlanSectionProps {
   pending: PendingPlan;
-  busy: boolean;
-  onDeploy: () => void;
+  onDeploy: () => Promise<void>;
 }
 
-function PlanSection({ pending: { plan, passesStops }, busy, onDeploy }: PlanSectionProps) {
+function PlanSection({ pending: { plan, passesStops = false }, onDeploy }: PlanSectionProps) {
   const consent = useConsent(plan.Stops ?? [], { isGivenInAdvance: passesStops });
   return (
     <section class="deploy-plan" aria-label="Plan">
@@ -37,13 +38,18 @@ function PlanSection({ pending: { plan, passesStops }, busy, onDeploy }: PlanSec
       {passesStops && <p class="hint">This does not stop the deploy, because {plan.Name} is not strict.</p>}
       {plan.Changed && (
         <div class="actions">
-          <button class="primary" disabled={busy || !consent.isGiven} onClick={onDeploy}>
+          <ActionButton class="primary" disabled={!consent.isGiven} onClick={onDeploy}>
             Deploy {plan.Name}
-          </button>
+          </ActionButton>
         </div>
       )}
     </section>
   );
+}
+
+function describeErrors(error: Error | null): ComposeError[] {
+  if (!error) return [];
+  return listComposeErrors(error instanceof ApiError ? error : { message: error.message, problems: [] });
 }
 
 /** Edits a compose file, plans its changes and deploys it. `?stack=NAME` starts from an existing stack. */
@@ -58,51 +64,37 @@ export default function Deploy({ query }: PageProps) {
   const { name, text, maskedText, isEdited, base } = draft.value;
   const baseRevision = base.stack === name ? base.revision : 0;
   const isMasked = maskedText !== "" && maskedText !== text;
-  const [errors, setErrors] = useState<ComposeError[]>([]);
   const [jumpTarget, setJumpTarget] = useState<{ line: number } | null>(null);
-  const [pendingPlan, setPendingPlan] = useState<PendingPlan | null>(null);
-  const [busy, setBusy] = useState(false);
-  const [deployedStack, setDeployedStack] = useState("");
+  const [planner, setPlanner] = useState<Planner | null>(null);
+  const [failure, setFailure] = useState<Error | null>(null);
+  const [deployed, setDeployed] = useState<Plan | null>(null);
+  const review = useReview(planner);
+  const errors = describeErrors(failure ?? review.error);
+  const isPlanning = planner !== null && !review.pending && !review.error;
 
+  const showPlan = (next: Planner | null): void => {
+    setPlanner(() => next);
+    setFailure(null);
+    setDeployed(null);
+  };
   const updateDraft = (next: Partial<typeof draft.value>): void => {
     draft.value = { ...draft.value, ...next };
-    setPendingPlan(null);
-    setErrors([]);
-    setDeployedStack("");
+    showPlan(null);
   };
-  const runAction = async (action: () => Promise<void>): Promise<void> => {
-    setBusy(true);
-    setErrors([]);
-    setDeployedStack("");
-    await action().catch((error: unknown) => {
-      setPendingPlan(null);
-      if (error instanceof ApiError && error.status === 400) setErrors(listComposeErrors(error));
-      else toast(error instanceof Error ? error.message : String(error), true);
-    });
-    setBusy(false);
+  const showFailure = (error: Error): void => {
+    showPlan(null);
+    if (error instanceof ApiError && error.status === 400) setFailure(error);
+    else toast(error.message, true);
   };
-  const showPlan = (requestPlan: () => Promise<PendingPlan>): Promise<void> =>
-    runAction(async () => setPendingPlan(await requestPlan()));
-  const deploy = (): Promise<void> =>
-    runAction(async () => {
-      const outcome = await pendingPlan!.apply();
-      if ("stopped" in outcome) {
-        setPendingPlan(outcome.stopped);
-        toast("Nothing was changed, because the deploy would now do harm. Review the new plan.", true);
-        return;
-      }
-
-      const { Name, Revision } = outcome.applied;
-      updateDraft({ isEdited: false });
-      setDeployedStack(Name);
-      toast(`Deployed ${Name} (revision ${Revision}).`);
-    });
-  const openFile = async (file: File | undefined): Promise<void> => {
-    if (!file) return;
-    await runAction(async () =>
-      updateDraft({ text: await file.text(), maskedText: "", isEdited: true, base: NO_BASE }),
-    );
+  const deploy = async (): Promise<void> => {
+    const applied = await review.confirm().catch(showFailure);
+    if (!applied) return;
+    updateDraft({ isEdited: draft.value.text !== text }); // the user may have typed while it was sent
+    setDeployed(applied);
+    toast(`Deploying ${applied.Name} (revision ${applied.Revision}).`);
   };
+  const openFile = (file: File | undefined): void =>
+    void file?.text().then((text) => updateDraft({ text, maskedText: "", isEdited: true, base: NO_BASE }), showFailure);
   return (
     <>
       <PageHeader title="Deploy" />
@@ -110,7 +102,7 @@ export default function Deploy({ query }: PageProps) {
         class="deploy"
         onSubmit={(event) => {
           event.preventDefault();
-          void showPlan(() => planDeployment(name, text, baseRevision));
+          showPlan(() => planDeployment(name, text, baseRevision));
         }}
       >
         <div class="deploy-top">
@@ -135,12 +127,11 @@ export default function Deploy({ query }: PageProps) {
             <RevisionPicker
               key={name}
               name={name}
-              revision={stacks.value.get(name)?.revision ?? 0}
               autoLoad={name === requestedStack && !text && !isEdited}
               onEdit={(text, maskedText, revision) =>
                 updateDraft({ text, maskedText, isEdited: false, base: { stack: name, revision } })
               }
-              onRollback={(revision) => void showPlan(() => planRollback(name, revision))}
+              onRollback={(revision) => showPlan(() => planRollback(name, revision))}
             />
           )}
           {isMasked && (
@@ -154,7 +145,7 @@ export default function Deploy({ query }: PageProps) {
               type="file"
               accept=".yaml,.yml"
               onChange={(event) => {
-                void openFile(event.currentTarget.files?.[0]);
+                openFile(event.currentTarget.files?.[0]);
                 event.currentTarget.value = "";
               }}
             />
@@ -183,16 +174,17 @@ export default function Deploy({ query }: PageProps) {
           </ul>
         )}
         <div class="actions">
-          <button class={pendingPlan ? "" : "primary"} disabled={busy || !text.trim()}>
-            {busy ? "Working…" : "Preview changes"}
+          <button class={review.pending ? "" : "primary"} disabled={isPlanning || !text.trim()}>
+            {isPlanning ? "Working…" : "Preview changes"}
           </button>
         </div>
       </form>
-      {pendingPlan && <PlanSection pending={pendingPlan} busy={busy} onDeploy={() => void deploy()} />}
-      {deployedStack && (
+      {review.isRenewed && !isPlanning && <RenewedPlanNotice />}
+      {review.pending && <PlanSection pending={review.pending} onDeploy={deploy} />}
+      {deployed && (
         <section class="deploy-plan" aria-label="Progress">
-          <RolloutProgress stack={deployedStack} />
-          <a href={pageUrl("stacks", deployedStack)}>View stack</a>
+          <RevisionProgress stack={deployed.Name} number={deployed.Revision} />
+          <a href={pageUrl("stacks", deployed.Name)}>View stack</a>
         </section>
       )}
     </>

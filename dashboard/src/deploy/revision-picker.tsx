@@ -1,18 +1,18 @@
 import { useEffect, useState } from "preact/hooks";
 import { getJson } from "../api";
-import { type Revision, stackPath } from "../stacks/history";
+import { type Revision, type StackDetails, stackPath } from "../stacks/history";
+import { ActionButton } from "../ui/action-button";
 import { useFetch } from "../ui/data-hooks";
 import { formatAge } from "../ui/time";
 import { toast } from "../ui/toast";
+import { findEditedRevision } from "./outcome";
 import { toComposeYaml } from "./yaml";
 import { useStoredValues, variablesPath } from "../variables/requests";
 import { maskSettings } from "../variables/masking";
 
 interface Props {
   name: string;
-  /** The current revision number. A change reloads the list and keeps the selection. */
-  revision: number;
-  /** If set, the current revision is loaded into the editor as soon as it arrives. */
+  /** If set, the revision that is in effect is loaded into the editor as soon as it arrives. */
   autoLoad: boolean;
   /** `base` is the revision that the text's references and env files need. */
   onEdit: (text: string, maskedText: string, base: number) => void;
@@ -20,8 +20,8 @@ interface Props {
 }
 
 /** Lists a stack's revisions, which the user can edit or roll back to. */
-export function RevisionPicker({ name, revision: currentRevision, autoLoad, onEdit, onRollback }: Props) {
-  const [stack, , reload] = useFetch<{ Revisions: Revision[] }>(stackPath(name));
+export function RevisionPicker({ name, autoLoad, onEdit, onRollback }: Props) {
+  const [stack] = useFetch<StackDetails>(stackPath(name));
   const [selected, setSelected] = useState(0);
   const stored = useStoredValues(name);
   const load = async ({ Number: number }: Revision, signal?: AbortSignal): Promise<void> => {
@@ -31,23 +31,24 @@ export function RevisionPicker({ name, revision: currentRevision, autoLoad, onEd
     const masked = toComposeYaml(Editable.Project, (unmasked) => maskSettings(unmasked, stored ?? []));
     onEdit(toComposeYaml(Editable.Project), masked, number);
   };
-  const edit = (revision: Revision, signal?: AbortSignal): void =>
-    void load(revision, signal).catch((error: unknown) =>
+  const edit = (revision: Revision, signal?: AbortSignal): Promise<void> =>
+    load(revision, signal).catch((error: unknown) =>
       toast(error instanceof Error ? error.message : String(error), true),
     );
-  const newest = stack?.Revisions.at(-1)?.Number ?? currentRevision;
+  const newest = stack?.Revisions.at(-1);
+  const inEffect = stack ? findEditedRevision(stack) : undefined;
   useEffect(() => {
-    if (newest !== currentRevision) void reload();
-  }, [newest, currentRevision, reload]);
-  useEffect(() => {
-    const current = stack?.Revisions.at(-1);
     const stop = new AbortController();
-    if (autoLoad && current && stored) edit(current, stop.signal);
+    if (autoLoad && inEffect && stored) void edit(inEffect, stop.signal);
     return () => stop.abort(); // a late response must not replace what the user has typed
   }, [autoLoad, stack, stored]);
   const revisions = [...(stack?.Revisions ?? [])].reverse();
-  const revision = revisions.find((candidate) => candidate.Number === selected) ?? revisions[0];
+  const revision = revisions.find((candidate) => candidate.Number === selected) ?? inEffect;
   if (!revision || !stored) return null;
+  const describeRole = (number: number): string => {
+    if (number === newest?.Number) return " (current)";
+    return number === inEffect?.Number ? " (serving)" : "";
+  };
   return (
     <div class="deploy-revisions">
       <select
@@ -55,17 +56,15 @@ export function RevisionPicker({ name, revision: currentRevision, autoLoad, onEd
         value={revision.Number}
         onChange={(event) => setSelected(Number(event.currentTarget.value))}
       >
-        {revisions.map(({ Number: number, Status, At, By, Note }, index) => (
+        {revisions.map(({ Number: number, Status, At, By, Note }) => (
           <option key={number} value={number}>
-            {[`Revision ${number}${index ? "" : " (current)"}`, Status, By, formatAge(Date.parse(At) / 1000), Note]
+            {[`Revision ${number}${describeRole(number)}`, Status, By, formatAge(Date.parse(At) / 1000), Note]
               .filter(Boolean)
               .join(" · ")}
           </option>
         ))}
       </select>
-      <button type="button" onClick={() => edit(revision)}>
-        Load into editor
-      </button>
+      <ActionButton onClick={() => edit(revision)}>Load into editor</ActionButton>
       <button type="button" disabled={revision === revisions[0]} onClick={() => onRollback(revision.Number)}>
         Preview rollback
       </button>

@@ -28,6 +28,7 @@ export interface PlanStep {
 }
 
 export interface Plan {
+  ID?: string; // of a dry run
   Name: string;
   Revision: number;
   Changed: boolean;

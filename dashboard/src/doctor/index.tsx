@@ -1,6 +1,8 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { sendJson } from "../api";
 import type { PageProps } from "../router";
+import { canCall } from "../session";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { ReasonSummary } from "../ui/message";
@@ -13,6 +15,8 @@ import { formatCount } from "../ui/units";
 import { type Checkup, type FindingGroup, LEVEL_TONES, groupFindings, formatNodeList } from "./findings";
 import "./doctor.css";
 
+const CHECKUP_PATH = "/shoal/v1/checkup";
+const REPAIR_PATH = "/shoal/v1/repair";
 const NETWORK_TOPICS = ["network", "firewall"]; // the topics that `shoal network doctor` checks
 
 type Result = { checkup: Checkup; at: number } | { error: string };
@@ -32,7 +36,7 @@ export default function Doctor(_: PageProps) {
 
   const runChecks = async (repair: boolean): Promise<void> => {
     setBusy(true);
-    const next = await sendJson<Checkup>("POST", "/shoal/v1/checkup", { Repair: repair }).then(
+    const next = await sendJson<Checkup>("POST", repair ? REPAIR_PATH : CHECKUP_PATH, {}).then(
       (checkup): Result => ({ checkup, at: Date.now() / 1000 }),
       (error: unknown): Result => ({ error: error instanceof Error ? error.message : String(error) }),
     );
@@ -58,12 +62,14 @@ export default function Doctor(_: PageProps) {
   return (
     <>
       <PageHeader title="Diagnostics">
-        <button disabled={busy} onClick={() => void runChecks(false)}>
+        <ActionButton disabled={busy} onClick={() => runChecks(false)}>
           Refresh
-        </button>
-        <button class="primary" disabled={busy || !checkup?.findings.length} onClick={() => void repair()}>
-          Repair
-        </button>
+        </ActionButton>
+        {canCall(`POST ${REPAIR_PATH}`) && (
+          <ActionButton class="primary" disabled={busy || !checkup?.findings.length} onClick={repair}>
+            Repair
+          </ActionButton>
+        )}
       </PageHeader>
       <div class="doctor-toolbar">
         <p role="status">

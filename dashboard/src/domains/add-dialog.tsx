@@ -1,4 +1,5 @@
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
+import { ApiError, getJson } from "../api";
 import { services, stacks } from "../live";
 import { findPreview } from "../previews/store";
 import { canManage } from "../session";
@@ -6,6 +7,7 @@ import type { Service } from "../state";
 import { useFetch } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
 import { SelectField, TextField } from "../ui/field";
+import { FieldError, FormErrorContext } from "../ui/form";
 import { LinesToAdd } from "../ui/lines-to-add";
 import { Loading } from "../ui/loading";
 import { Notice } from "../ui/notice";
@@ -14,6 +16,7 @@ import { formatRouteLines, hasOnlyProxyPorts, isProxyPort, suggestPort } from ".
 import { isOwnDomain } from "./routes";
 
 const SAMPLE_DOMAIN = "shop.example.com";
+const CHECK_DELAY_MS = 300; // after the last keystroke
 const SERVICE_KEY_LABEL = "com.docker.compose.service"; // set if the service's name does not contain its compose key
 
 interface InspectedService {
@@ -40,9 +43,30 @@ function PortConflicts({ routed }: { routed: Service }) {
   );
 }
 
-function RouteLines({ service, domain }: { service: Service; domain: string }) {
+/** Returns the error with which a deploy would reject the route, or null. */
+function useRouteError(address: string, port: string): FieldError | null {
+  const [error, setError] = useState<FieldError | null>(null);
+  useEffect(() => {
+    const stop = new AbortController();
+    const check = (): Promise<void> =>
+      getJson(`/shoal/v1/cluster/web/check?${new URLSearchParams({ address, port })}`, stop.signal).then(
+        () => setError(null),
+        (error: unknown) => {
+          if (stop.signal.aborted) return;
+          setError(error instanceof ApiError && error.field ? new FieldError(error.field, error.message) : null);
+        },
+      );
+    const timer = setTimeout(() => void check(), CHECK_DELAY_MS);
+    return () => {
+      clearTimeout(timer);
+      stop.abort();
+    };
+  }, [address, port]);
+  return error;
+}
+
+function RouteLines({ service, domain, port }: { service: Service; domain: string; port: string }) {
   const [details, error] = useFetch<InspectedService>(`/services/${encodeURIComponent(service.id)}`);
-  const [port, setPort] = useState(suggestPort(service.ports));
   if (error) return <p class="error-text">{error}</p>;
   if (!details) return <Loading />;
 
@@ -50,14 +74,7 @@ function RouteLines({ service, domain }: { service: Service; domain: string }) {
   const routed = { key, ports: service.ports, hasRoutes: Boolean(details.Spec.Web?.length) };
   return (
     <>
-      <TextField
-        name="Port"
-        label="Container port"
-        hint="Optional if the image exposes exactly one port."
-        value={port}
-        onInput={setPort}
-      />
-      <LinesToAdd text={formatRouteLines(routed, domain, port.trim())} />
+      <LinesToAdd text={formatRouteLines(routed, domain, port)} />
       {hasOnlyProxyPorts(service.ports) && (
         <p class="hint">
           <code>!reset</code> frees the published ports for the proxy. If the same file has <code>ports</code>, delete
@@ -83,26 +100,38 @@ export function AddDomainDialog({ onClose }: { onClose: () => void }) {
   const [selectedId, setSelectedId] = useState(suggested?.id);
   const [domain, setDomain] = useState("");
   const service = candidates.find(({ id }) => id === selectedId) ?? candidates[0];
+  const [editedPort, setEditedPort] = useState<string | null>(null);
+  const port = editedPort ?? suggestPort(service?.ports ?? []);
+  const address = domain.trim() || SAMPLE_DOMAIN;
+  const error = useRouteError(address, port.trim());
+  const selectService = (id: string): void => {
+    setSelectedId(id);
+    setEditedPort(null);
+  };
   return (
     <Dialog title="Add a domain" onClose={onClose}>
       {service ? (
-        <>
-          <TextField name="Domain" label="Domain" placeholder={SAMPLE_DOMAIN} value={domain} onInput={setDomain} />
+        <FormErrorContext.Provider value={error}>
+          <TextField name="Address" label="Domain" placeholder={SAMPLE_DOMAIN} value={domain} onInput={setDomain} />
           <SelectField
             name="Service"
             label="Service"
             value={service.id}
-            onChange={setSelectedId}
+            onChange={selectService}
             options={candidates.map(({ id, name }) => [id, name])}
           />
-          <RouteLines key={service.id} service={service} domain={domain.trim() || SAMPLE_DOMAIN} />
-        </>
+          <TextField
+            name="Port"
+            label="Container port"
+            hint="Optional if the image exposes exactly one port."
+            value={port}
+            onInput={setEditedPort}
+          />
+          {!error && <RouteLines key={service.id} service={service} domain={address} port={port.trim()} />}
+        </FormErrorContext.Provider>
       ) : (
         <p>A domain routes to a service. Deploy an application first.</p>
       )}
-      <div class="actions end">
-        <button onClick={onClose}>Close</button>
-      </div>
     </Dialog>
   );
 }

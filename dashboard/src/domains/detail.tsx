@@ -1,9 +1,10 @@
 import { sendJson } from "../api";
-import { currentTasksByService } from "../live";
+import { currentTasksByService, isTaskRunning } from "../live";
 import { pageUrl } from "../router";
 import { isBrowsable } from "../services/links";
 import { canCall, clusterHost } from "../session";
 import { TaskTable } from "../tasks/list";
+import { ActionButton } from "../ui/action-button";
 import { EmptyState } from "../ui/empty-state";
 import { PropertyList } from "../ui/property-list";
 import { PageHeader } from "../ui/page-header";
@@ -61,7 +62,7 @@ export function RouteDetail({ routes, reload }: { routes: readonly Route[]; relo
           </a>
         )}
         {hasManagedCertificate(first) && !first.Pending && canCall(`POST ${ROUTES_PATH}/renew`) && (
-          <button onClick={() => void renew()}>{first.Until ? "Renew certificate" : "Retry certificate"}</button>
+          <ActionButton onClick={renew}>{first.Until ? "Renew certificate" : "Retry certificate"}</ActionButton>
         )}
       </PageHeader>
       {[...new Set(routes.flatMap(routeErrors))].map((text) => (
@@ -81,7 +82,7 @@ export function RouteDetail({ routes, reload }: { routes: readonly Route[]; relo
 function RouteBackend({ route }: { route: Route }) {
   const { Certificate, Settings } = route;
   const settingsText = formatRouteSettings(route);
-  const tasks = (currentTasksByService.value.get(route.ServiceID) ?? []).filter(({ state }) => state === "running");
+  const tasks = (currentTasksByService.value.get(route.ServiceID) ?? []).filter(isTaskRunning);
   return (
     <section>
       <PropertyList

@@ -26,6 +26,7 @@ function HistoryCharts({ address, isWeek }: { address: string; isWeek: boolean }
   const range = isWeek ? "&since=0" : ""; // the API keeps a week, and defaults to a day
   const [history, error, reload] = useFetch<RouteHistory>(
     `${ROUTES_PATH}/history?route=${encodeURIComponent(address)}${range}`,
+    { isSnapshot: true },
   );
   usePolling(reload, POLL_INTERVAL_MS);
   if (error) return <EmptyState title="Failed to load the request history">{error}</EmptyState>;

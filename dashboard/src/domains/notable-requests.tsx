@@ -11,7 +11,8 @@ import { ROUTES_PATH } from "./routes";
 const POLL_INTERVAL_MS = 15_000;
 
 interface NotableRequest {
-  Time: string;
+  Time: string; // of the latest one
+  Count: number;
   Method: string;
   Path: string; // chosen by a visitor, so it must never become a link or markup
   Status: number;
@@ -33,7 +34,11 @@ const COLUMNS: Column<NotableRequest>[] = [
     minViewport: "half",
     cell: ({ Time }) => <RelativeTime at={Date.parse(Time) / 1000} />,
   },
-  { title: "Request", cell: ({ Method, Path }) => <span class="mono">{`${Method} ${Path}`}</span> },
+  {
+    title: "Request",
+    cell: ({ Method, Path }) => (Path ? <span class="mono">{`${Method} ${Path}`}</span> : "Other paths"),
+  },
+  { title: "Count", width: "76px", minViewport: "half", cell: ({ Count }) => Count, sortKey: ({ Count }) => Count },
   { title: "Status", width: "80px", cell: ({ Status }) => Status, sortKey: ({ Status }) => Status },
   {
     title: "Duration",
@@ -50,6 +55,7 @@ const COLUMNS: Column<NotableRequest>[] = [
 export function NotableRequests({ address }: { address: string }) {
   const [listing, error, reload] = useFetch<{ Requests: NotableRequest[]; Missing: string[] }>(
     `${ROUTES_PATH}/requests?route=${encodeURIComponent(address)}`,
+    { isSnapshot: true },
   );
   usePolling(reload, POLL_INTERVAL_MS);
   if (error) return <EmptyState title="Failed to load the slow and failed requests">{error}</EmptyState>;

@@ -8,6 +8,7 @@ const settings = {
   Binding: "",
   DNS: "cloudflare",
   Trusted: ["10.1.0.0/16", "::1"],
+  TrustedHeaders: [],
   ProxyProtocol: false,
   Labels: "traefik",
 };
@@ -15,6 +16,9 @@ const settings = {
 test("the request contains only changed settings and those that depend on them", () => {
   const form = initialFormValues(settings);
   expect([hasChanges(settings, form), buildUpdateRequest(settings, form)]).toEqual([false, {}]);
+  expect(buildUpdateRequest(settings, { ...form, trustedHeaders: "X-Forwarded-Host, X-Forwarded-Port" })).toEqual({
+    TrustedHeaders: ["X-Forwarded-Host", "X-Forwarded-Port"],
+  });
   expect(buildUpdateRequest(settings, { ...form, email: "", trusted: "10.2.0.0/16 ::1" })).toEqual({
     Email: "",
     Trusted: ["10.2.0.0/16", "::1"],
@@ -29,4 +33,9 @@ test("the request contains only changed settings and those that depend on them",
     Labels: "",
   });
   expect(() => buildUpdateRequest(settings, { ...form, dnsSettings: "=x" })).toThrow('Invalid entry "=x"');
+});
+
+test("the form opens with the settings of a leader that has no trusted headers", () => {
+  const { TrustedHeaders: _, ...older } = settings;
+  expect(hasChanges(older, initialFormValues(older))).toBe(false);
 });

@@ -9,6 +9,7 @@ export interface WebSettings {
   Binding: string;
   DNS: string;
   Trusted: string[];
+  TrustedHeaders?: string[]; // missing while the leader runs 0.8.0
   ProxyProtocol: boolean;
   Labels: string;
 }
@@ -27,6 +28,7 @@ export const initialFormValues = (settings: WebSettings) => ({
   dns: settings.DNS,
   dnsSettings: "",
   trusted: settings.Trusted.join(", "),
+  trustedHeaders: settings.TrustedHeaders?.join(", ") ?? "",
   proxyProtocol: settings.ProxyProtocol,
   traefik: settings.Labels === "traefik",
 });
@@ -52,6 +54,7 @@ export function buildUpdateRequest(settings: WebSettings, form: FormValues): Rec
     ...(differs("dns", "dnsSettings") && { DNS: form.dns.trim() }),
     ...(form.dnsSettings.trim() !== "" && { DNSSettings: labelsCodec.parse(form.dnsSettings, undefined) }),
     ...(differs("trusted") && { Trusted: splitList(form.trusted) }),
+    ...(differs("trustedHeaders") && { TrustedHeaders: splitList(form.trustedHeaders) }),
     ...(differs("proxyProtocol") && { ProxyProtocol: form.proxyProtocol }),
     ...(differs("traefik") && { Labels: form.traefik ? "traefik" : "" }),
   };

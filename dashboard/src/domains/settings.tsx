@@ -1,6 +1,8 @@
-import { useEffect, useState } from "preact/hooks";
-import { getJson, sendJson } from "../api";
+import { useState } from "preact/hooks";
+import { sendJson } from "../api";
+import { useFetch } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
+import { TextField } from "../ui/field";
 import { Form } from "../ui/form";
 import { toast } from "../ui/toast";
 import { ROUTES_PATH } from "./routes";
@@ -9,14 +11,11 @@ import { type WebSettings, type FormValues, buildUpdateRequest, hasChanges, init
 type Field<T> = { [name in keyof FormValues]: FormValues[name] extends T ? name : never }[keyof FormValues];
 
 const TITLE = "Certificates and proxies";
+const FLAGS = { "--eab-key-id": "EAB key ID", "--dns": "DNS provider", "--dns-file": "DNS provider credentials" };
 
 /** Edits the cluster's certificate and trusted proxy settings. Secret values are never displayed. */
 export function WebSettingsDialog({ onClose }: { onClose: () => void }) {
-  const [settings, setSettings] = useState<WebSettings | null>(null);
-  const [error, setError] = useState("");
-  useEffect(() => {
-    getJson<WebSettings>(`${ROUTES_PATH}/settings`).then(setSettings, (error: Error) => setError(error.message));
-  }, []);
+  const [settings, error] = useFetch<WebSettings>(`${ROUTES_PATH}/settings`, { isSnapshot: true });
   return (
     <Dialog title={TITLE} onClose={onClose}>
       {settings ? <SettingsForm settings={settings} onClose={onClose} /> : <p class="error-text">{error}</p>}
@@ -65,11 +64,17 @@ function SettingsForm({ settings, onClose }: { settings: WebSettings; onClose: (
     </label>
   );
   return (
-    <Form action="Save" canSubmit={hasChanges(settings, form)} submit={submit} onCancel={onClose}>
+    <Form flags={FLAGS} action="Save" canSubmit={hasChanges(settings, form)} submit={submit} onCancel={onClose}>
       {textField("directory", "Certificate authority (ACME directory URL)", "Let's Encrypt")}
       {form.directory !== settings.Directory &&
         multilineField("roots", "CA root certificates", "not needed for a publicly trusted CA")}
-      {textField("email", "ACME contact email", "none")}
+      <TextField
+        name="Email"
+        label="ACME contact email"
+        placeholder="none"
+        value={form.email}
+        onInput={(email) => setForm({ ...form, email })}
+      />
       {textField("profile", "Certificate profile", "CA default")}
       {textField("binding", "External account binding (EAB) key ID", "none")}
       {form.binding && form.binding !== settings.Binding && (
@@ -91,6 +96,8 @@ function SettingsForm({ settings, onClose }: { settings: WebSettings; onClose: (
           form.dns === settings.DNS ? "unchanged" : "auth_token=…",
         )}
       {textField("trusted", "Trusted proxy networks", "none")}
+      {settings.TrustedHeaders &&
+        textField("trustedHeaders", "Further X-Forwarded-* headers that trusted proxies set", "none")}
       {checkboxField("proxyProtocol", "Trusted proxies use the PROXY protocol")}
       {checkboxField("traefik", "Create routes from Traefik labels")}
     </Form>

@@ -184,9 +184,6 @@ function EventDialog({ row, onClose }: { row: EventRow; onClose: () => void }) {
             </div>
           ))}
       </dl>
-      <div class="actions end">
-        <button onClick={onClose}>Close</button>
-      </div>
     </Dialog>
   );
 }

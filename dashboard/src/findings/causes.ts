@@ -37,6 +37,11 @@ export function explainCause({ Cause, Subject, SubjectType }: Finding): Explanat
       };
     case "tasks_failing":
       return { advice: "Check the service's tasks and logs." };
+    case "stays_down":
+      return {
+        advice:
+          "Check its logs, and start it again. If it should return by itself after a crash or a power failure, add `restart: always` to its compose file and deploy.",
+      };
     default:
       return undefined;
   }

@@ -9,7 +9,16 @@ export interface DeployProblem {
   Build: number;
   Commit: string;
   RestrictingUser: string;
+  AdminCommand?: string; // set if the commit needs the admin role
   Warnings?: string; // of the checks that block the commit
+}
+
+/** Says how a service gets its newer image: UpgradeJson in common/responses/image_updates.py. */
+export interface Upgrade {
+  ServiceID: string;
+  Source: "registry" | "repository" | "checkout";
+  HasData: boolean;
+  Digest: string;
 }
 
 export interface Finding {
@@ -22,6 +31,7 @@ export interface Finding {
   Stack: string;
   InProgress: boolean; // part of every deploy, such as a service that is starting
   DeployProblem?: DeployProblem;
+  Upgrade?: Upgrade;
   Cause?: { Kind: string; Registry: string }; // see manager/state/status/causes.py
   Alert?: { Topic: string; About: string }; // identifies the alert of a finding that has buttons
   isPreview?: boolean; // a preview's findings do not affect the cluster's status
@@ -29,8 +39,13 @@ export interface Finding {
 
 export interface StatusResponse {
   Problems: Finding[];
+  Notices?: Finding[];
   Previews?: { Problems: Finding[] };
 }
+
+/** Returns the notices about high load and outdated images. They are listed with the findings, but affect no status. */
+export const parseNotices = ({ Notices = [] }: StatusResponse): Finding[] =>
+  Notices.filter(({ Check }) => Check === "load" || Check === "images");
 
 export function parseFindings({ Problems, Previews }: StatusResponse): Finding[] {
   const previews = (Previews?.Problems ?? []).map((finding) => ({ ...finding, isPreview: true }));

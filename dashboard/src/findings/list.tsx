@@ -10,7 +10,7 @@ import { describeFinding } from "./causes";
 import { type Finding, findingTone } from "./finding";
 import "./findings.css";
 import { Remedy } from "./remedy";
-import { clusterFindings, findings } from "./store";
+import { clusterFindings, findings, statusNotices } from "./store";
 
 const COLLAPSED_COUNT = 5; // findings shown until the user expands the list
 
@@ -45,11 +45,11 @@ export function FindingItem({ finding }: { finding: Finding }) {
   );
 }
 
-/** Lists the cluster's findings, or those of one stack, with links to their subjects. */
+/** Lists the cluster's findings and notices, or those of one stack, with links to their subjects. */
 export function FindingList({ stack }: { stack?: string }) {
   const [isExpanded, setExpanded] = useState(false);
-  const list =
-    stack === undefined ? clusterFindings.value : (findings.value ?? []).filter(({ Stack }) => Stack === stack);
+  const problems = stack === undefined ? clusterFindings.value : (findings.value ?? []);
+  const list = [...problems, ...statusNotices.value].filter(({ Stack }) => stack === undefined || Stack === stack);
   if (!list.length) return null;
   return (
     <div class="findings">
@@ -65,6 +65,12 @@ export function FindingList({ stack }: { stack?: string }) {
       )}
     </div>
   );
+}
+
+/** Shows on a service's page that its image is outdated. */
+export function OutdatedImageNotice({ serviceId }: { serviceId: string }) {
+  const notice = statusNotices.value.find(({ Upgrade }) => Upgrade?.ServiceID === serviceId);
+  return notice ? <ReasonNotice tone="warn" reason={notice.Text} footer={<Remedy finding={notice} />} /> : null;
 }
 
 /** Shows the findings on their subject's own page. Without any, it shows the reason for the subject's status. */

@@ -1,10 +1,10 @@
 /** Keeps a finding's dialog outside of the list, in which the finding may move or vanish while the user types. */
-import { signal } from "@preact/signals";
 import type { VNode } from "preact";
 import { useEffect } from "preact/hooks";
+import { accessScopedSignal } from "../access";
 import { currentLocation } from "../router";
 
-const dialog = signal<VNode | null>(null);
+const dialog = accessScopedSignal<VNode | null>(null);
 
 const close = (): void => {
   dialog.value = null;

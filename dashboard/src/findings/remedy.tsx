@@ -5,13 +5,18 @@ import { RECEIVERS_PATH } from "../notifications/receivers";
 import { pageUrl } from "../router";
 import { approveUpdate } from "../services/canary";
 import { RollbackDialog } from "../services/dialogs";
+import { startServices } from "../services/lifecycle";
 import { canCall, canManage } from "../session";
 import { deployFromGit } from "../stacks/commit-actions";
+import type { Service } from "../state";
+import { ActionButton } from "../ui/action-button";
 import { Message } from "../ui/message";
 import { SuggestedFix } from "../ui/suggested-fix";
+import { runWithToast } from "../ui/toast";
 import { explainCause } from "./causes";
 import type { Finding } from "./finding";
 import { openRemedyDialog } from "./remedy-dialog";
+import { UpgradeRemedy } from "./upgrade";
 
 function CredentialsButton({ finding: { Cause } }: { finding: Finding }) {
   if (!canCall(`POST ${CREDENTIALS_PATH}`)) return null;
@@ -21,6 +26,15 @@ function CredentialsButton({ finding: { Cause } }: { finding: Finding }) {
     <button class="small primary" onClick={open}>
       {Cause?.Kind === "credentials_failing" ? "Replace credentials" : "Store credentials"}
     </button>
+  );
+}
+
+function StartButton({ service }: { service: Service }) {
+  const start = (): Promise<boolean> => runWithToast(() => startServices([service], true), `Starting ${service.name}.`);
+  return (
+    <ActionButton class="small primary" onClick={start}>
+      Start
+    </ActionButton>
   );
 }
 
@@ -34,16 +48,17 @@ function ServiceButtons({ finding: { Cause, DeployProblem, Subject } }: { findin
   return (
     <>
       {isAllowed && Cause?.Kind === "awaits_approval" && (
-        <button class="small primary" onClick={() => void approveUpdate(service)}>
+        <ActionButton class="small primary" onClick={() => approveUpdate(service)}>
           Approve
-        </button>
+        </ActionButton>
       )}
       {isAllowed && DeployProblem && (
-        <button class="small" onClick={() => void deployFromGit(service.stack)}>
+        <ActionButton class="small" onClick={() => deployFromGit(service.stack)}>
           Retry
-        </button>
+        </ActionButton>
       )}
-      {isAllowed && Cause?.Kind !== "tasks_failing" && (
+      {isAllowed && Cause?.Kind === "stays_down" && <StartButton service={service} />}
+      {isAllowed && Cause?.Kind !== "tasks_failing" && Cause?.Kind !== "stays_down" && (
         <button class="small" onClick={rollBack}>
           Roll back
         </button>
@@ -63,9 +78,9 @@ function Buttons({ finding, isOnOwnPage }: Props) {
         <>
           <CredentialsButton finding={finding} />
           {finding.DeployProblem && canManage(finding.Subject) && (
-            <button class="small" onClick={() => void deployFromGit(finding.Subject)}>
+            <ActionButton class="small" onClick={() => deployFromGit(finding.Subject)}>
               Retry
-            </button>
+            </ActionButton>
           )}
         </>
       );
@@ -76,6 +91,8 @@ function Buttons({ finding, isOnOwnPage }: Props) {
           Show the receivers
         </a>
       );
+    case "stays_down":
+      return <ServiceButtons finding={finding} />; // the service's own page starts only a stopped service
     default:
       return isOnOwnPage ? null : <ServiceButtons finding={finding} />;
   }
@@ -89,11 +106,14 @@ interface Props {
 
 /** Shows what helps: a sentence and buttons if the cause is known, and otherwise the server's suggestion. */
 export function Remedy({ finding, isOnOwnPage = false }: Props) {
+  if (finding.Upgrade) return <UpgradeRemedy finding={finding} upgrade={finding.Upgrade} />;
   const explanation = explainCause(finding);
   if (!explanation) return finding.Remedy ? <SuggestedFix step={finding.Remedy} /> : null;
   return (
     <div class="findings-remedy">
-      <p class="hint">{explanation.advice}</p>
+      <p class="hint">
+        <Message text={explanation.advice} />
+      </p>
       <div class="actions">
         <Buttons finding={finding} isOnOwnPage={isOnOwnPage} />
       </div>

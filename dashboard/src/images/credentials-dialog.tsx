@@ -1,6 +1,5 @@
 import { useState } from "preact/hooks";
 import { sendJson } from "../api";
-import { invalidateFindings } from "../findings/store";
 import { Checkbox } from "../ui/checkbox";
 import { EquivalentCommand } from "../ui/copyable";
 import { useFetch } from "../ui/data-hooks";
@@ -51,14 +50,20 @@ function CredentialsForm({ stored, onClose, ...props }: Props & { stored: Regist
   const request: LoginRequest = { Registry: registry.trim(), Shared: isShared, ...login };
   const isComplete = Boolean(request.Registry && (request.Helper || (request.Username && request.Password)));
   const submit = async (): Promise<void> => {
-    const { Registry } = await sendJson<{ Registry: string }>("POST", CREDENTIALS_PATH, request);
+    const path = `${CREDENTIALS_PATH}?create=${!findSpec(request.Registry)}`; // replace only what the hint has announced
+    const { Registry } = await sendJson<{ Registry: string }>("POST", path, request);
     const exception = isShared ? "" : ", except for the services of deploy users";
     toast(`All nodes can now pull service images from ${Registry}${exception}.`);
-    invalidateFindings();
     onClose();
   };
   return (
-    <Form action="Verify and store" canSubmit={isComplete} submit={submit} onCancel={onClose}>
+    <Form
+      flags={{ "--username": "Username" }}
+      action="Verify and store"
+      canSubmit={isComplete}
+      submit={submit}
+      onCancel={onClose}
+    >
       <TextField
         name="Registry"
         label="Registry"

@@ -1,24 +1,31 @@
 import { useState } from "preact/hooks";
-import { sendJson } from "../api";
-import { useEvents, useFetch } from "../ui/data-hooks";
+import { getJson, sendJson } from "../api";
+import { type Reference, referencesPath } from "../resources/consumers";
+import { ActionButton } from "../ui/action-button";
+import { useFetch } from "../ui/data-hooks";
 import { askConfirmation } from "../ui/dialog";
 import { Loading } from "../ui/loading";
 import { Table } from "../ui/table";
 import { runWithToast } from "../ui/toast";
 import { isNarrow } from "../ui/viewport";
 import { CredentialsDialog } from "./credentials-dialog";
-import { CREDENTIALS_PATH, type RegistryCredential } from "./login";
+import { CREDENTIALS_PATH, type RegistryCredential, listUsersOfRegistry } from "./login";
 
 /** Lists the cluster's credentials for external registries and whether each registry accepts them. Admins only. */
 export function RegistryCredentials() {
   const [credentials, error, reload] = useFetch<RegistryCredential[]>(CREDENTIALS_PATH);
   const [edited, setEdited] = useState<string | null>(null); // the registry in the dialog
-  useEvents(["registry"], reload);
 
   const remove = async (registry: string): Promise<void> => {
-    const text = "Running tasks are not affected. New tasks may fail on nodes that have not pulled their image.";
+    const references = await getJson<Reference[]>(referencesPath("image")).catch(() => null);
+    const users = references ? listUsersOfRegistry(references, registry) : ["some services"];
+    const harms = users.length
+      ? [`New tasks of ${users.join(", ")} may fail on nodes that have not pulled their image.`]
+      : [];
+    const text = users.length ? "Running tasks are not affected." : "No service uses an image of this registry.";
+    const nameToType = users.length ? registry : "";
     const title = `Remove the credentials for ${registry}?`;
-    if (!(await askConfirmation({ title, text, action: "Remove", danger: true }))) return;
+    if (!(await askConfirmation({ title, text, harms, nameToType, action: "Remove", danger: true }))) return;
     const path = `${CREDENTIALS_PATH}/${encodeURIComponent(registry)}`;
     await runWithToast(() => sendJson("DELETE", path), `Removed the credentials for ${registry}.`);
     await reload();
@@ -36,9 +43,7 @@ export function RegistryCredentials() {
       {error && <p class="error-text">{error}</p>}
       {!credentials && !error && <Loading />}
       {credentials?.length === 0 && <p class="hint">Store credentials, so that all nodes can pull private images.</p>}
-      {!!credentials?.length && (
-        <CredentialTable credentials={credentials} onReplace={setEdited} onRemove={(name) => void remove(name)} />
-      )}
+      {!!credentials?.length && <CredentialTable credentials={credentials} onReplace={setEdited} onRemove={remove} />}
       {edited !== null && <CredentialsDialog registry={edited} onClose={close} />}
     </section>
   );
@@ -47,7 +52,7 @@ export function RegistryCredentials() {
 interface TableProps {
   credentials: RegistryCredential[];
   onReplace: (registry: string) => void;
-  onRemove: (registry: string) => void;
+  onRemove: (registry: string) => Promise<void>;
 }
 
 function CredentialTable({ credentials, onReplace, onRemove }: TableProps) {
@@ -56,9 +61,9 @@ function CredentialTable({ credentials, onReplace, onRemove }: TableProps) {
       <button class="small" aria-label={`Replace ${Name}`} onClick={() => onReplace(Name)}>
         Replace
       </button>
-      <button class="small destructive" aria-label={`Remove ${Name}`} onClick={() => onRemove(Name)}>
+      <ActionButton class="small destructive" aria-label={`Remove ${Name}`} onClick={() => onRemove(Name)}>
         Remove
-      </button>
+      </ActionButton>
     </div>
   );
   return (

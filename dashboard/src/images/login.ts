@@ -1,4 +1,5 @@
 /** API types and pure helpers for the cluster's credentials for external registries. */
+import type { Reference } from "../resources/consumers";
 import { shellCommand } from "../ui/shell";
 
 export const CREDENTIALS_PATH = "/shoal/v1/cluster/accounts";
@@ -16,6 +17,14 @@ export interface LoginRequest {
   Password?: string;
   Helper?: string;
   Env?: string[];
+}
+
+const registryOfImage = (image: string): string => /^([^/]*[.:][^/]*|localhost)\//.exec(image)?.[1] ?? "docker.io";
+
+/** Names the services and stacks that need an image of the registry. */
+export function listUsersOfRegistry(references: readonly Reference[], registry: string): string[] {
+  const matches = references.filter(({ Resource }) => registryOfImage(Resource) === registry);
+  return [...new Set(matches.map(({ Name }) => Name))];
 }
 
 const EXPORT_LINE = /^export\s+([^=\s]+)=(["']?)(.*)\2$/;

@@ -1,11 +1,12 @@
 import { useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { pageUrl } from "../router";
+import { canCall } from "../session";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
-import { RefreshButton } from "../ui/refresh-button";
 import { Status } from "../ui/status";
 import { Table } from "../ui/table";
 import { runWithToast } from "../ui/toast";
@@ -17,7 +18,7 @@ import type { GarbageCollectionResult, RegistryUsage } from "./registry";
 const GC_GRACE_SECONDS = 3600; // seconds; protects data uploaded by pushes in progress
 
 export function Repositories() {
-  const [usage, error, reload, refresh] = useFetch<RegistryUsage>("/shoal/v1/registry/usage");
+  const [usage, error, reload] = useFetch<RegistryUsage>("/shoal/v1/registry/usage");
   const [text, setText] = useState("");
   const rows = (usage?.repositories ?? []).filter((repository) =>
     repository.name.toLowerCase().includes(text.toLowerCase()),
@@ -46,10 +47,11 @@ export function Repositories() {
   return (
     <>
       <PageHeader title="Images">
-        <RefreshButton reload={refresh} />
-        <button class="destructive" disabled={!usage?.repositories.length} onClick={() => void collectGarbage()}>
-          Prune
-        </button>
+        {canCall("POST /shoal/v1/registry/collect") && (
+          <ActionButton class="destructive" disabled={!usage?.repositories.length} onClick={collectGarbage}>
+            Prune
+          </ActionButton>
+        )}
       </PageHeader>
       {error ? (
         <EmptyState title="Failed to load the registry">{error}</EmptyState>

@@ -1,34 +1,34 @@
 import { getJson, sendJson } from "../api";
 import { type Reference, referenceConsumer, referencesPath } from "../resources/consumers";
 import { pageUrl } from "../router";
+import { canCall } from "../session";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { PageHeader } from "../ui/page-header";
-import { RefreshButton } from "../ui/refresh-button";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
 import { ConsumerList } from "../ui/consumer-list";
 import "./images.css";
-import { useEvents, useFetch } from "../ui/data-hooks";
+import { useFetch } from "../ui/data-hooks";
 import { type Tag, describeImageLoss, referencesToTag } from "./registry";
 
 /** Lists a repository's tags and the services and stacks that need them. */
 export function Tags({ repository }: { repository: string }) {
   const query = new URLSearchParams({ repository });
-  const [tags, error, reload, refresh] = useFetch<Tag[]>(`/shoal/v1/registry/tags?${query}`);
-  const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath("image"));
+  const [tags, error, reload] = useFetch<Tag[]>(`/shoal/v1/registry/tags?${query}`);
+  const [references] = useFetch<Reference[]>(referencesPath("image"));
   const consumersOf = (tag: Tag) => referencesToTag(references ?? [], repository, tag).map(referenceConsumer);
-  useEvents(["service"], reloadReferences);
 
-  const describeRemoval = async (tag: Tag): Promise<{ text: string; harms?: string[] }> => {
+  const describeRemoval = async (tag: Tag): Promise<{ text: string; harms?: string[]; nameToType?: string }> => {
     const image = new URLSearchParams({ name: `localhost:5000/${repository}:${tag.tag}`, registry: "1" });
     const dependents = await getJson<Reference[]>(`${referencesPath("image")}&${image}`).catch(() =>
       referencesToTag(references ?? [], repository, tag),
     );
-    if (dependents.length) return describeImageLoss(dependents);
+    if (dependents.length) return { ...describeImageLoss(dependents), nameToType: tag.tag };
     if (consumersOf(tag).length)
-      return { text: "The services that use this image are pinned to its digest, and keep it." };
+      return { text: "The services that use this image are pinned to its digest, and keep it.", nameToType: tag.tag };
     return { text: "No service uses this tag." };
   };
 
@@ -45,9 +45,7 @@ export function Tags({ repository }: { repository: string }) {
   };
   return (
     <>
-      <PageHeader title={repository} breadcrumbs={[{ title: "Images", href: pageUrl("images") }]}>
-        <RefreshButton reload={refresh} />
-      </PageHeader>
+      <PageHeader title={repository} breadcrumbs={[{ title: "Images", href: pageUrl("images") }]}></PageHeader>
       {error ? (
         <EmptyState title="Failed to load tags">{error}</EmptyState>
       ) : (
@@ -77,11 +75,16 @@ export function Tags({ repository }: { repository: string }) {
               },
               {
                 title: "",
-                cell: (tag) => (
-                  <button class="small destructive" aria-label={`Remove ${tag.tag}`} onClick={() => void remove(tag)}>
-                    Remove
-                  </button>
-                ),
+                cell: (tag) =>
+                  canCall("DELETE /shoal/v1/registry/manifests") && (
+                    <ActionButton
+                      class="small destructive"
+                      aria-label={`Remove ${tag.tag}`}
+                      onClick={() => remove(tag)}
+                    >
+                      Remove
+                    </ActionButton>
+                  ),
                 width: "92px",
                 numeric: true,
               },

@@ -3,7 +3,7 @@ import { RemedyDialog } from "../findings/remedy-dialog";
 import { connection } from "../live";
 import { type Section, availableSections } from "../pages";
 import { pageUrl, currentLocation, restoreScroll } from "../router";
-import { logout, session } from "../session";
+import { type Session, logout, session } from "../session";
 import { ConfirmationDialog } from "../ui/dialog";
 import { Icon } from "../ui/icon";
 import { Status } from "../ui/status";
@@ -49,6 +49,20 @@ function SectionTabs() {
   );
 }
 
+function SignedInUser({ user: { name, role }, canLogOut }: { user: NonNullable<Session["user"]>; canLogOut: boolean }) {
+  return (
+    <div class="signed-in-user" role="group" aria-label="Signed in as">
+      <span title={name}>{name}</span>
+      <span class="hint">{role}</span>
+      {canLogOut && (
+        <button class="quiet" title={`Log out ${name}`} aria-label={`Log out ${name}`} onClick={logout}>
+          <Icon name="out" />
+        </button>
+      )}
+    </div>
+  );
+}
+
 function SessionFooter() {
   const current = session.value;
   if (!current) return null;
@@ -59,16 +73,7 @@ function SessionFooter() {
         <span title={`Shoal ${current.version}`}>{current.server}</span>
       </div>
       <ThemeSwitch />
-      {current.user && current.login !== false && (
-        <button
-          class="quiet"
-          title={`Log out ${current.user.name}`}
-          aria-label={`Log out ${current.user.name}`}
-          onClick={logout}
-        >
-          <Icon name="out" />
-        </button>
-      )}
+      {current.user && <SignedInUser user={current.user} canLogOut={current.login !== false} />}
     </footer>
   );
 }

@@ -1,5 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { login, loginNotice } from "../session";
+import { ActionButton, useWork } from "../ui/action-button";
 import { TokenDialog } from "../users/token";
 import { startOidcLogin, fetchProvider, type OidcProvider } from "./oidc";
 
@@ -7,15 +8,13 @@ import { startOidcLogin, fetchProvider, type OidcProvider } from "./oidc";
 export function Login() {
   const [error, setError] = useState(loginNotice.value);
   const [provider, setProvider] = useState<OidcProvider>();
-  const [busy, setBusy] = useState(false);
+  const [isWorking, start] = useWork();
   useEffect(() => void fetchProvider().then(setProvider, () => undefined), []); // token login still works if this fails
   const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     const token = new FormData(event.target as HTMLFormElement).get("token");
-    setBusy(true);
     setError("");
-    await login(String(token).trim()).catch((error: Error) => setError(error.message));
-    setBusy(false);
+    await start(() => login(String(token).trim()).catch((error: Error) => setError(error.message)));
   };
   return (
     <main class="login">
@@ -37,16 +36,13 @@ export function Login() {
           )}
         </p>
         {error && <p role="alert">{error}</p>}
-        <button class="primary" disabled={busy}>
+        <button class="primary" disabled={isWorking}>
           Log in
         </button>
         {provider?.address && (
-          <button
-            type="button"
-            onClick={() => void startOidcLogin(provider).catch((error: Error) => setError(error.message))}
-          >
+          <ActionButton onClick={() => startOidcLogin(provider).catch((error: Error) => setError(error.message))}>
             Sign in with {provider.name}
-          </button>
+          </ActionButton>
         )}
       </form>
       <TokenDialog />

@@ -28,6 +28,7 @@ export class LogFollower {
     private readonly tail: number,
     private readonly isComplete: () => boolean,
     private readonly parameters: Record<string, string> = {},
+    private readonly accepts: (line: LogLine) => boolean = () => true,
   ) {
     void this.run();
   }
@@ -64,7 +65,7 @@ export class LogFollower {
       parser ??= createParser(chunk);
       for (const frame of parser.feed(chunk)) {
         const line = assembler.add(frame);
-        if (line && line.at > (resumeTimes.get(line.task) ?? "")) this.add(line);
+        if (line && this.accepts(line) && line.at > (resumeTimes.get(line.task) ?? "")) this.add(line);
       }
     }
   }

@@ -4,6 +4,7 @@ import type { Service } from "../state";
 import { Icon } from "../ui/icon";
 import { formatCount } from "../ui/units";
 import { isNarrow } from "../ui/viewport";
+import { contextParameters, findSameLine, haveSameTask } from "./context";
 import { downloadLog } from "./download";
 import { LogFollower } from "./follower";
 import type { LogLine } from "./frames";
@@ -29,13 +30,23 @@ export interface LogTarget {
 /** Shows a log with its search and filter controls. */
 export function LogPanel({ name, path, services, scope, isComplete }: LogTarget) {
   const [historyText, setHistoryText] = useState(""); // while set, search results replace the live log
-  const follower = useMemo(() => {
-    if (historyText)
-      return new LogFollower(SEARCH_PATH, -1, () => true, { ...scope, follow: "0", grep: serverPattern(historyText) });
+  const historyQuery = { ...scope, follow: "0", grep: serverPattern(historyText) };
+  const mainFollower = useMemo(() => {
+    if (historyText) return new LogFollower(SEARCH_PATH, -1, () => true, historyQuery);
     const tasks = services.reduce((sum, { id }) => sum + (tasksByService.peek().get(id)?.length ?? 0), 0);
     return new LogFollower(path, Math.max(20, Math.floor(INITIAL_LINES / Math.max(tasks, 1))), isComplete);
   }, [historyText]);
-  useEffect(() => () => follower.close(), [follower]);
+  useEffect(() => () => mainFollower.close(), [mainFollower]);
+
+  const [focus, setFocus] = useState<LogLine | null>(null); // while set, its context replaces the filtered lines
+  const contextFollower = useMemo(() => {
+    if (!focus || !historyText) return null; // the live log already has the context
+    const query = { ...historyQuery, ...contextParameters(focus) };
+    const accepts = (line: LogLine): boolean => haveSameTask(line, focus);
+    return new LogFollower(SEARCH_PATH, -1, () => true, query, accepts);
+  }, [focus, historyText]);
+  useEffect(() => () => contextFollower?.close(), [contextFollower]);
+  const follower = contextFollower ?? mainFollower;
 
   const [text, setText] = useState("");
   const [matchesOnly, setMatchesOnly] = useState(false);
@@ -45,13 +56,26 @@ export function LogPanel({ name, path, services, scope, isComplete }: LogTarget)
   const [jumpTarget, setJumpTarget] = useState<{ line: LogLine } | null>(null);
 
   const [level, setLevel] = useState<LogLevel>(NONE);
-  const unfiltered = paused ?? follower.lines.value;
-  const lines = useMemo(
-    () => (level ? unfiltered.filter((line) => line.level >= level) : unfiltered),
-    [unfiltered, level],
-  );
+  const unfiltered = contextFollower?.lines.value ?? paused ?? mainFollower.lines.value;
+  const lines = useMemo(() => {
+    if (focus) return unfiltered.filter((line) => haveSameTask(line, focus));
+    return level ? unfiltered.filter((line) => line.level >= level) : unfiltered;
+  }, [unfiltered, level, focus]);
   const pattern = useMemo(() => searchPattern(text), [text]);
   const matching = useMemo(() => (pattern ? lines.filter((line) => lineMatches(line, pattern)) : []), [lines, pattern]);
+  const hidesOtherLines = matchesOnly && pattern !== null && !focus;
+  const shown = hidesOtherLines ? matching : lines;
+  const isFiltered = !focus && (hidesOtherLines || level !== NONE || historyText !== "");
+
+  const focusedLine = focus && findSameLine(lines, focus);
+  useEffect(() => {
+    if (focusedLine) setJumpTarget({ line: focusedLine });
+  }, [focusedLine]);
+  const leaveContext = (): void => {
+    setJumpTarget(focus && { line: focus });
+    setFocus(null);
+  };
+
   const matchIndex = jumpTarget ? matching.indexOf(jumpTarget.line) : -1;
   const stepToMatch = (step: number): void => {
     if (!matching.length) return;
@@ -70,10 +94,12 @@ export function LogPanel({ name, path, services, scope, isComplete }: LogTarget)
   const isShowingHistory = historyText !== "" && (text === historyText || !text);
   const toggleHistory = (): void => {
     setPaused(null);
+    setFocus(null);
     setHistoryText(isShowingHistory ? "" : text);
   };
   const onFilterField = (field: string): void => {
     setText(field);
+    setFocus(null);
     setMatchesOnly(true);
   };
 
@@ -126,16 +152,18 @@ export function LogPanel({ name, path, services, scope, isComplete }: LogTarget)
             </div>
           )}
         </form>
-        {scope && (text || historyText) && (
+        {focus && <button onClick={leaveContext}>Back to matches</button>}
+        {!focus && scope && (text || historyText) && (
           <button onClick={toggleHistory}>{isShowingHistory ? "Back to live" : "Search history"}</button>
         )}
-        <Checkbox label="Matches only" value={matchesOnly} onChange={setMatchesOnly} />
+        {!focus && <Checkbox label="Matches only" value={matchesOnly} onChange={setMatchesOnly} />}
         <Checkbox label="Timestamps" value={showTimestamps} onChange={setShowTimestamps} />
         <Checkbox label="Wrap" value={wrap} onChange={setWrap} />
         <div class="actions">
           <select
             aria-label="Levels"
-            value={level}
+            value={focus ? NONE : level}
+            disabled={focus !== null}
             onChange={(event) => setLevel(Number(event.currentTarget.value) as LogLevel)}
           >
             <option value={NONE}>All levels</option>
@@ -143,19 +171,18 @@ export function LogPanel({ name, path, services, scope, isComplete }: LogTarget)
             <option value={WARN}>Warnings and errors</option>
             <option value={ERROR}>Errors</option>
           </select>
-          <button aria-pressed={paused !== null} onClick={() => setPaused(paused ? null : follower.lines.peek())}>
+          <button aria-pressed={paused !== null} onClick={() => setPaused(paused ? null : mainFollower.lines.peek())}>
             {paused ? "Resume" : "Pause"}
           </button>
-          <button onClick={() => downloadLog(matchesOnly && pattern ? matching : lines, name, sourceOf)}>
-            Download
-          </button>
+          <button onClick={() => downloadLog(shown, name, sourceOf)}>Download</button>
         </div>
       </div>
       <LogView
-        lines={matchesOnly && pattern ? matching : lines}
+        lines={shown}
+        onShowContext={isFiltered ? setFocus : null}
         {...{ pattern, showTimestamps, wrap, sourceOf, jumpTarget, nameWidth, onFilterField }}
       />
-      <LogStatus follower={follower} paused={paused} lines={lines.length} />
+      <LogStatus follower={follower} paused={paused} lines={shown.length} total={unfiltered.length} />
     </>
   );
 }

@@ -17,8 +17,7 @@ const matchCache = new WeakMap<LogLine, [RegExp, boolean]>(); // caches each lin
 export function lineMatches(line: LogLine, pattern: RegExp): boolean {
   const cached = matchCache.get(line);
   if (cached?.[0] === pattern) return cached[1];
-  pattern.lastIndex = 0;
-  const result = pattern.test(line.plain);
+  const result = line.plain.search(pattern) >= 0; // `test` would move `lastIndex`, from which `matchAll` starts
   matchCache.set(line, [pattern, result]);
   return result;
 }

@@ -6,28 +6,29 @@ import type { LogLine } from "./frames";
 interface Props {
   follower: LogFollower;
   paused: readonly LogLine[] | null;
-  lines: number;
+  lines: number; // that pass the filters
+  total: number;
 }
 
 /** Shows whether the log is still streaming, and any connection error. */
-export function LogStatus({ follower, paused, lines }: Props) {
-  const state = follower.state.value;
-  const lineCount = formatCount(lines, "line");
+export function LogStatus(props: Props) {
   return (
     <p class="logs-state" role="status">
-      {typeof state === "object" ? (
-        <Status tone="bad">Connection lost. Retrying every few seconds. {state.lost}</Status>
-      ) : paused ? (
-        <Status tone="warn">Paused at {lineCount}. New lines are buffered.</Status>
-      ) : state === "ended" ? (
-        <Status tone="off">Log complete: {lineCount}.</Status>
-      ) : state === "waiting" ? (
-        <Status tone="busy">Loading…</Status>
-      ) : lines ? (
-        <Status tone="good">Live</Status>
-      ) : (
-        <Status tone="good">Live. No output yet.</Status>
-      )}
+      {describeState(props)}
     </p>
   );
+}
+
+function describeState({ follower, paused, lines, total }: Props) {
+  const state = follower.state.value;
+  const totalCount = formatCount(total, "line");
+  const lineCount = lines === total ? totalCount : `${lines} of ${totalCount}`;
+  if (typeof state === "object")
+    return <Status tone="bad">Connection lost. Retrying every few seconds. {state.lost}</Status>;
+  if (paused) return <Status tone="warn">Paused at {lineCount}. New lines are buffered.</Status>;
+  if (state === "ended") return <Status tone="off">Log complete: {lineCount}.</Status>;
+  if (state === "waiting") return <Status tone="busy">Loading…</Status>;
+  if (!total) return <Status tone="good">Live. No output yet.</Status>;
+  if (!lines) return <Status tone="good">Live. No line matches the filter, which hides {totalCount}.</Status>;
+  return <Status tone="good">Live</Status>;
 }

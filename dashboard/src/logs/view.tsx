@@ -31,6 +31,8 @@ interface Props {
   jumpTarget: { line: LogLine } | null;
   /** Called when the user selects a field of a JSON line. */
   onFilterField: (field: string) => void;
+  /** Called when the user asks for the lines around one. Null if none are hidden. */
+  onShowContext: ((line: LogLine) => void) | null;
 }
 
 const padTwoDigits = (number: number): string => String(number).padStart(2, "0");
@@ -80,6 +82,7 @@ export function LogView({
   nameWidth,
   jumpTarget,
   onFilterField,
+  onShowContext,
 }: Props) {
   const container = useRef<HTMLDivElement>(null);
   const probe = useRef<HTMLSpanElement>(null);
@@ -91,7 +94,7 @@ export function LogView({
   const previousTop = useRef(0); // previous scroll offset; scrolling up by any amount stops following
   const columns = wrap ? size.columns : 0;
   // On a phone, the time and the source go above the text, which then has the full width.
-  const isStacked = isNarrow.value && wrap && (showTimestamps || sourceOf !== null);
+  const isStacked = isNarrow.value && wrap && (showTimestamps || sourceOf !== null || onShowContext !== null);
   const starts = useMemo(
     () => lineOffsets(lines, columns, measured, isStacked ? ROW_HEIGHT : 0),
     [lines, columns, measured, isStacked],
@@ -193,6 +196,7 @@ export function LogView({
         }}
       >
         <div class="logs-line logs-probe" aria-hidden="true">
+          {onShowContext && <span class="logs-context" />}
           {showTimestamps && <time>00:00:00.000 </time>}
           {sourceOf && <span class="logs-task" />}
           <span class="logs-text">
@@ -210,6 +214,7 @@ export function LogView({
             showTimestamps={showTimestamps}
             source={sourceOf?.(line.task) ?? null}
             isCurrent={line === jumpTarget?.line}
+            onShowContext={onShowContext}
           />
         ))}
         <div style={{ height: `${totalHeight - starts[last]!}px` }} />
@@ -238,15 +243,21 @@ interface RowProps {
   showTimestamps: boolean;
   source: LogSource | null;
   isCurrent: boolean;
+  onShowContext: Props["onShowContext"];
 }
 
-function Row({ line, number, height, pattern, showTimestamps, source, isCurrent }: RowProps) {
+function Row({ line, number, height, pattern, showTimestamps, source, isCurrent, onShowContext }: RowProps) {
   return (
     <div
       class={`logs-line ${line.isStderr ? "stderr" : ""} ${LEVEL_CLASSES[line.level]} ${isCurrent ? "current" : ""}`}
       data-line={number}
       style={{ height: `${height}px` }}
     >
+      {onShowContext && (
+        <button class="logs-context" onClick={() => onShowContext(line)}>
+          Context
+        </button>
+      )}
       {showTimestamps && <time title={line.at}>{formatTimeOfDay(line.at)} </time>}
       {source && (
         <span class={`logs-task hue-${source.hue}`} title={source.title}>

@@ -35,24 +35,27 @@ export default function Networks() {
     isProtected: summary.Ingress || BUILT_IN_NETWORKS.has(summary.Name) || !canManage(summary.Labels?.[STACK_LABEL]),
   }));
   return (
-    <ResourceList<Network>
-      kind="networks"
-      singular="network"
-      resources={networks ?? null}
-      error={error}
-      reload={reload}
-      removalWarning="The network will be deleted. No data is affected."
-      columns={[
-        { title: "Driver", width: "20%", minViewport: "half", sortKey: ({ kind }) => kind, cell: ({ kind }) => kind },
-        {
-          title: "Subnets",
-          width: "18%",
-          minViewport: "wide",
-          cell: ({ subnets }) => <span class="mono">{subnets}</span>,
-        },
-      ]}
-      renderCreateDialog={(close) => <CreateNetworkDialog onClose={close} />}
-    />
+    <>
+      <ResourceList<Network>
+        kind="networks"
+        singular="network"
+        resources={networks ?? null}
+        error={error}
+        reload={reload}
+        removalWarning="The network will be deleted. No data is affected."
+        columns={[
+          { title: "Driver", width: "20%", minViewport: "half", sortKey: ({ kind }) => kind, cell: ({ kind }) => kind },
+          {
+            title: "Subnets",
+            width: "18%",
+            minViewport: "wide",
+            cell: ({ subnets }) => <span class="mono">{subnets}</span>,
+          },
+        ]}
+        renderCreateDialog={(close) => <CreateNetworkDialog onClose={close} />}
+      />
+      <p class="hint">Networks that exist only on another node are not listed.</p>
+    </>
   );
 }
 

@@ -6,6 +6,7 @@ import { navigate, pageUrl } from "../router";
 import { canManage } from "../session";
 import type { Node } from "../state";
 import { TaskTable } from "../tasks/list";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { PropertyList } from "../ui/property-list";
@@ -17,13 +18,14 @@ import { NodeCharts } from "../usage/charts";
 import { NodeDisk } from "./disk";
 import { fetchDataLoss, fetchDrainWarnings, updateNode } from "./requests";
 
-async function drain(node: Node, running: number): Promise<void> {
-  const warnings = await fetchDrainWarnings(node.id);
+async function drain(node: Node): Promise<void> {
+  const harms = await fetchDrainWarnings(node.id);
   const text = [
-    `${formatCount(running, "task")} will be stopped and rescheduled on other nodes. The node receives no new tasks until you activate it.`,
-    ...warnings.map((warning) => `Warning: ${warning}.`),
+    harms.length ? "Tasks that cannot move to another node stop." : "Its services can all continue on other nodes.",
+    "The node receives no new tasks until you activate it.",
   ].join(" ");
-  if (await askConfirmation({ title: `Drain ${node.name}?`, text, action: "Drain" }))
+  const danger = harms.length > 0;
+  if (await askConfirmation({ title: `Drain ${node.name}?`, text, harms, action: "Drain", danger }))
     await runWithToast(() => updateNode(node.id, { Availability: "drain" }), `Draining ${node.name}.`);
 }
 
@@ -49,27 +51,27 @@ async function remove(node: Node): Promise<void> {
     navigate(pageUrl("nodes"));
 }
 
-function Actions({ node, running }: { node: Node; running: number }) {
+function Actions({ node }: { node: Node }) {
   const availabilityHandler = (availability: string, successText: string) => () =>
-    void runWithToast(() => updateNode(node.id, { Availability: availability }), `${node.name} ${successText}`);
+    runWithToast(() => updateNode(node.id, { Availability: availability }), `${node.name} ${successText}`);
   return (
     <>
       {node.availability !== "active" && (
-        <button onClick={availabilityHandler("active", "is active and accepts tasks.")}>Activate</button>
+        <ActionButton onClick={availabilityHandler("active", "is active and accepts tasks.")}>Activate</ActionButton>
       )}
       {node.availability !== "pause" && (
-        <button onClick={availabilityHandler("pause", "is paused and accepts no new tasks.")}>Pause</button>
+        <ActionButton onClick={availabilityHandler("pause", "is paused and accepts no new tasks.")}>Pause</ActionButton>
       )}
-      {node.availability !== "drain" && <button onClick={() => void drain(node, running)}>Drain</button>}
+      {node.availability !== "drain" && <ActionButton onClick={() => drain(node)}>Drain</ActionButton>}
       {node.role === "worker" ? (
-        <button onClick={() => void changeRole(node, "manager")}>Promote</button>
+        <ActionButton onClick={() => changeRole(node, "manager")}>Promote</ActionButton>
       ) : (
-        <button onClick={() => void changeRole(node, "worker")}>Demote</button>
+        <ActionButton onClick={() => changeRole(node, "worker")}>Demote</ActionButton>
       )}
       {node.state === "down" && node.role === "worker" && (
-        <button class="destructive" onClick={() => void remove(node)}>
+        <ActionButton class="destructive" onClick={() => remove(node)}>
           Remove
-        </button>
+        </ActionButton>
       )}
     </>
   );
@@ -85,7 +87,7 @@ export function NodeDetail({ node }: { node: Node }) {
         breadcrumbs={[{ title: "Nodes", href: pageUrl("nodes") }]}
         note={<Status tone={health.tone}>{health.label}</Status>}
       >
-        {canManage() && <Actions node={node} running={tasks.length} />}
+        {canManage() && <Actions node={node} />}
       </PageHeader>
       <FindingNotices health={health} />
       <PropertyList

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { healthOfNode, connection, nodes, tasksByNode } from "../live";
+import { healthOfNode, connection, isTaskRunning, nodes, tasksByNode } from "../live";
 import { type PageProps, pageUrl } from "../router";
 import { canCall } from "../session";
 import type { Node } from "../state";
@@ -15,8 +15,7 @@ import { NodeDetail } from "./detail";
 import { NodeDisk } from "./disk";
 import { BALANCE_PATH, RebalanceDialog } from "./rebalance";
 
-const countRunningTasks = (node: Node): number =>
-  (tasksByNode.value.get(node.id) ?? []).filter((task) => task.state === "running").length;
+const countRunningTasks = (node: Node): number => (tasksByNode.value.get(node.id) ?? []).filter(isTaskRunning).length;
 
 function NodeTable() {
   const rows = [...nodes.value.values()]

@@ -16,7 +16,7 @@ interface BalancePlan {
 
 /** Shows which tasks would move to new or recovered nodes, and starts the rebalance. */
 export function RebalanceDialog({ onClose }: { onClose: () => void }) {
-  const [plan, error] = useFetch<BalancePlan>(`${BALANCE_PATH}?plan=1`);
+  const [plan, error] = useFetch<BalancePlan>(`${BALANCE_PATH}?plan=1`, { isSnapshot: true });
   const [selected, setSelected] = useState<boolean>();
   const always = selected ?? plan?.Always ?? false;
   const moves = plan?.Moves ?? [];

@@ -23,9 +23,9 @@ export const fetchDataLoss = (id: string): Promise<DataLoss> =>
     Warnings: ["the node's volumes could not be checked"],
   }));
 
-/** Returns one warning for each service that no other node can run, because of its platform. */
+/** Returns one warning for each service that a drain would stop, or leave with fewer tasks. */
 export const fetchDrainWarnings = (id: string): Promise<string[]> =>
   getJson<{ PlatformStops?: string[] }>(`/shoal/v1/cluster/node-data/${encodeURIComponent(id)}?images=0`).then(
     ({ PlatformStops }) => PlatformStops ?? [],
-    () => [],
+    (error: Error) => [`services may stop, because the check has failed: ${error.message}`],
   );

@@ -24,6 +24,8 @@ const FORMATS = [
   ["heartbeat", "Heartbeat for an outside monitor"],
 ] as const;
 
+const FLAGS = { "--from": "From", "--to": "To", "--only": "Topics", "--stack": "Limit to these stacks" };
+
 function TopicsField({ topics, onChange }: { topics: string[]; onChange: (topics: string[]) => void }) {
   const select = (topic: string, isSelected: boolean): void =>
     onChange(isSelected ? [...topics, topic] : topics.filter((other) => other !== topic));
@@ -69,13 +71,19 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
     ...delivery,
   };
   const submit = async (): Promise<void> => {
-    await sendJson("POST", RECEIVERS_PATH, request);
+    await sendJson("POST", `${RECEIVERS_PATH}?known-stacks=1`, request);
     toast(`Added ${request.Name}.`);
     onClose();
   };
   return (
     <Dialog title="Add a receiver" onClose={onClose}>
-      <Form action="Add" canSubmit={Boolean(name.trim() && address.trim())} submit={submit} onCancel={onClose}>
+      <Form
+        flags={FLAGS}
+        action="Add"
+        canSubmit={Boolean(name.trim() && address.trim())}
+        submit={submit}
+        onCancel={onClose}
+      >
         <TextField name="Name" label="Name" value={name} onInput={setName} />
         <TextField
           name="Address"

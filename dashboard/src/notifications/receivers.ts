@@ -16,6 +16,8 @@ export const TOPICS = [
   "losses",
   "replication",
   "deploys",
+  "load",
+  "images",
   "deployed",
 ] as const;
 
@@ -38,6 +40,7 @@ export interface Receiver {
   Server: string;
   Trouble: string;
   FailingSince?: string;
+  LastSuccessAt?: string;
   Faults: Alert[];
 }
 
@@ -69,8 +72,11 @@ export function addReceiverCommand(request: ReceiverRequest): string {
   return `${shellCommand(words)} < url.txt`;
 }
 
-export function deliveryHealth({ Trouble }: Receiver): Health {
-  return Trouble ? { tone: "bad", label: "failing", reason: Trouble } : { tone: "good", label: "healthy", reason: "" };
+export function deliveryHealth({ Spec, Trouble, LastSuccessAt }: Receiver): Health {
+  if (Trouble) return { tone: "bad", label: "failing", reason: Trouble };
+  // A heartbeat receiver is called every minute, and only its failures are recorded.
+  if (LastSuccessAt || Spec.Form === "heartbeat") return { tone: "good", label: "healthy", reason: "" };
+  return { tone: "off", label: "untested", reason: "" };
 }
 
 export function describeSubscription({ Spec }: Receiver): string {

@@ -20,6 +20,7 @@ export function RecentDeploys() {
       {deploys.slice(0, MAX_DEPLOYS).map(({ stack, revision }) => (
         <RevisionItem
           key={`${stack} ${deployKey(revision)}`}
+          stack={stack}
           revision={revision}
           title={<a href={pageUrl("stacks", stack)}>{revision.Number ? `${stack} #${revision.Number}` : stack}</a>}
         />

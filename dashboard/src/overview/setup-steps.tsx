@@ -14,7 +14,8 @@ import { useFetch } from "../ui/data-hooks";
 import { Status } from "../ui/status";
 import { type User, USERS_PATH } from "../users/requests";
 import { ScheduleBackupsButton } from "../volumes/schedule-dialog";
-import { useVolumes } from "../volumes/use-volumes";
+import type { Volume } from "../volumes/cluster";
+import { VOLUMES_PATH } from "../volumes/use-volumes";
 
 interface StepProps {
   title: string;
@@ -104,7 +105,7 @@ function TargetStep() {
 }
 
 function VolumeBackupsStep() {
-  const volumes = useVolumes().volumes ?? [];
+  const volumes = useFetch<Volume[]>(`${VOLUMES_PATH}?entries=1`)[0] ?? [];
   const scheduled = volumes.filter(({ Target }) => Target).length;
 
   let text = "Once a service has a volume, a few compose lines back it up.";

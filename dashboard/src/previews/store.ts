@@ -1,5 +1,5 @@
 /** Holds the preview environments. They are polled with the findings, and only if the cluster has a preview group. */
-import { signal } from "@preact/signals";
+import { accessScopedSignal } from "../access";
 import { getJson } from "../api";
 
 export const PREVIEWS_PATH = "/shoal/v1/cluster/previews";
@@ -16,7 +16,7 @@ export interface Preview {
   RemovalBlockers: string[];
 }
 
-export const previews = signal<readonly Preview[]>([]);
+export const previews = accessScopedSignal<readonly Preview[]>([]);
 
 export const findPreview = (stack: string): Preview | undefined => previews.value.find(({ Name }) => Name === stack);
 

@@ -1,18 +1,15 @@
 import { expect, test } from "vitest";
 import { type Reference, findConsumers } from "./consumers";
 
-test("the anonymous volume of a task belongs to its service, and a named one lists the service once", () => {
-  const reference: Reference = { Resource: "data", Kind: "service", ID: "s1", Name: "redis", Reason: "spec" };
-  const Labels = {
-    "com.docker.swarm.task.id": "t1",
-    "com.docker.swarm.service.id": "s1",
-    "com.docker.swarm.service.name": "redis",
-  };
-  const anonymous = "3f9a".repeat(16);
-  const Mounts = ["data", anonymous].map((Name) => ({ Type: "volume", Name }));
-  const consumers = findConsumers("volumes", [reference], [{ Id: "c1", Names: ["/redis.1.t1"], Labels, Mounts }]);
-  expect([...consumers].map(([volume, users]) => [volume, users.map(({ name }) => name)])).toEqual([
-    ["data", ["redis"]],
-    [anonymous, ["redis"]],
-  ]);
+test("a network lists the containers of all nodes, and those of this node once", () => {
+  const attached = (ID: string): Reference => ({
+    Resource: "n1",
+    Kind: "container",
+    ID,
+    Name: `${ID} on db2`,
+    Reason: "running",
+  });
+  const local = { Id: "c1", Names: ["/cache"], NetworkSettings: { Networks: { backend: { NetworkID: "n1" } } } };
+  const consumers = findConsumers([attached("c1"), attached("c2"), attached("c3")], [local]);
+  expect(consumers.get("n1")?.map(({ name }) => name)).toEqual(["container c2 on db2", "container c3 on db2", "cache"]);
 });

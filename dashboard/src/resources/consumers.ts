@@ -5,7 +5,7 @@ import type { Consumer } from "../ui/consumer-list";
 /** A service or stack that needs a resource, as `referencesPath` lists it. */
 export interface Reference {
   Resource: string;
-  Kind: "service" | "stack" | "preview group";
+  Kind: "service" | "stack" | "preview group" | "container";
   ID: string;
   Name: string;
   Reason: "spec" | "running" | "scale-up" | "rollback" | "repository" | "previews";
@@ -14,6 +14,7 @@ export interface Reference {
 export const referencesPath = (kind: string): string => `/shoal/v1/cluster/references?kind=${kind}`;
 
 export function referenceConsumer({ Kind, ID, Name, Reason }: Reference): Consumer {
+  if (Kind === "container") return { name: `container ${Name}` };
   if (Kind === "preview group") {
     const previews = { name: `previews of ${Name}`, href: pageUrl("stacks") };
     const warning = `Previews of ${Name} that use it can no longer be deployed.`;
@@ -32,15 +33,12 @@ export interface ContainerReferences {
   Id: string;
   Names: string[];
   Labels?: Record<string, string>;
-  Mounts?: { Type: string; Name?: string }[];
   NetworkSettings?: { Networks?: Record<string, { NetworkID: string }> };
 }
 
-export type ResourceKind = "volumes" | "networks" | "secrets" | "configs";
+export type ResourceKind = "networks" | "secrets" | "configs";
 
 export const STACK_LABEL = "com.docker.stack.namespace"; // label that names the owning stack
-const SERVICE_ID_LABEL = "com.docker.swarm.service.id";
-const SERVICE_NAME_LABEL = "com.docker.swarm.service.name";
 const TASK_ID_LABEL = "com.docker.swarm.task.id";
 
 /** Returns whether a container is standalone. Task containers are attributed to their services. */
@@ -50,37 +48,26 @@ export const isStandalone = ({ Labels }: { Labels?: Record<string, string> }): b
 export const containerName = ({ Names, Id }: { Names: string[]; Id: string }): string =>
   Names[0]?.replace(/^\//, "") ?? Id.slice(0, 12);
 
-function containerConsumer(container: ContainerReferences): Consumer {
-  const { [SERVICE_ID_LABEL]: id, [SERVICE_NAME_LABEL]: name } = container.Labels ?? {};
-  return id && name
-    ? { name, href: pageUrl("services", id) }
-    : { name: containerName(container), href: pageUrl("containers", container.Id) };
-}
-
-function usedByContainer({ Mounts, NetworkSettings }: ContainerReferences, kind: ResourceKind): (string | undefined)[] {
-  if (kind === "volumes") return (Mounts ?? []).map(({ Name }) => Name);
-  return kind === "networks" ? Object.values(NetworkSettings?.Networks ?? {}).map(({ NetworkID }) => NetworkID) : [];
-}
-
-/** Returns the services, stacks and containers that need each object, keyed by name for volumes and by ID otherwise. */
+/**
+ * Returns the services, stacks and containers that need each object, by ID. `containers` are those of this node, for its
+ * local networks. The references include the containers that are attached to a cluster network on any node.
+ */
 export function findConsumers(
-  kind: ResourceKind,
   references: readonly Reference[],
   containers: readonly ContainerReferences[],
 ): ReadonlyMap<string, Consumer[]> {
   const consumers = new Map<string, Consumer[]>();
-  const add = (used: (string | undefined)[], consumer: Consumer): void => {
-    for (const key of used.filter((key) => key !== undefined)) {
-      const known = consumers.get(key) ?? [];
-      if (!known.some(({ href }) => href === consumer.href)) consumers.set(key, [...known, consumer]);
-    }
+  const add = (id: string, consumer: Consumer): void => {
+    const known = consumers.get(id) ?? [];
+    const isKnown = known.some(({ href }) => href && href === consumer.href);
+    if (!isKnown) consumers.set(id, [...known, consumer]);
   };
-  for (const reference of references) add([reference.Resource], referenceConsumer(reference));
-  for (const container of containers) {
-    const used = usedByContainer(container, kind);
-    // References cover everything that a task uses except its anonymous volumes, which no spec names.
-    const isAnonymousVolume = (name = ""): boolean => kind === "volumes" && /^[0-9a-f]{64}$/.test(name);
-    add(isStandalone(container) ? used : used.filter(isAnonymousVolume), containerConsumer(container));
+  const localIds = new Set(containers.map(({ Id }) => Id));
+  for (const reference of references.filter(({ ID }) => !localIds.has(ID)))
+    add(reference.Resource, referenceConsumer(reference));
+  for (const container of containers.filter(isStandalone)) {
+    const consumer = { name: containerName(container), href: pageUrl("containers", container.Id) };
+    for (const { NetworkID } of Object.values(container.NetworkSettings?.Networks ?? {})) add(NetworkID, consumer);
   }
   return consumers;
 }

@@ -12,6 +12,7 @@ import { useFetch } from "../ui/data-hooks";
 import { RelativeTime } from "../ui/time";
 import { toast } from "../ui/toast";
 import type { Column } from "../ui/table";
+import { MASK } from "../variables/masking";
 import { type Resource, ResourceList } from "./index";
 import { STACK_LABEL } from "./consumers";
 
@@ -56,7 +57,7 @@ export function StoredFileList({ kind }: { kind: "secrets" | "configs" }) {
         reload={reload}
         removalWarning={`The content will be deleted. A stack that defines this ${singular} recreates it on its next deployment.`}
         columns={[
-          ...(kind === "configs" ? [contentColumn] : []),
+          ...(kind === "configs" && !files?.some(({ data }) => data === MASK) ? [contentColumn] : []),
           {
             title: "Created",
             width: "108px",

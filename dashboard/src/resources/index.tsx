@@ -1,8 +1,9 @@
 /** A shared list page for networks, secrets and configs that shows which services use each one. */
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
-import { sendJson } from "../api";
+import { getJson, sendJson } from "../api";
 import { canCall } from "../session";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
@@ -55,15 +56,12 @@ export function ResourceList<T extends Resource>({
   removalWarning,
   renderCreateDialog,
 }: Props<T>) {
-  const [references, referencesError, reloadReferences] = useFetch<Reference[]>(referencesPath(singular));
+  const [references, referencesError] = useFetch<Reference[]>(`${referencesPath(singular)}&containers=1`);
   const [containers, , reloadContainers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
   const [creating, setCreating] = useState(false);
-  const consumers = useMemo(
-    () => findConsumers(kind, references ?? [], containers ?? []),
-    [kind, references, containers],
-  );
+  const consumers = useMemo(() => findConsumers(references ?? [], containers ?? []), [references, containers]);
   const title = `${kind[0]!.toUpperCase()}${kind.slice(1)}`;
-  useEvents([singular, "service", "container"], () => Promise.all([reload(), reloadReferences(), reloadContainers()]));
+  useEvents([singular, "container"], () => Promise.all([reload(), reloadContainers()]));
   const rows = [...(resources ?? [])]
     .filter(({ id, name }) =>
       matchesSearch(searchText(), name, ...consumersOf(consumers, id).map((consumer) => consumer.name)),
@@ -71,7 +69,11 @@ export function ResourceList<T extends Resource>({
     .sort((a, b) => compareNames(a.name, b.name));
 
   const remove = async (resource: T): Promise<void> => {
-    const warnings = consumersOf(consumers, resource.id).flatMap(({ warning }) => warning ?? []);
+    // Another user may have started to use it since the page has loaded.
+    const latest = await getJson<Reference[]>(referencesPath(singular)).catch(() => references ?? []);
+    const users = consumersOf(findConsumers(latest, []), resource.id);
+    const warnings = users.flatMap(({ warning }) => warning ?? []);
+    const nameToType = warnings.length ? resource.name : "";
     const text = (
       <>
         {warnings.map((warning) => (
@@ -81,7 +83,7 @@ export function ResourceList<T extends Resource>({
       </>
     );
     const title = `Remove ${singular} ${resource.name}?`;
-    if (!(await askConfirmation({ title, text, action: "Remove", danger: true }))) return;
+    if (!(await askConfirmation({ title, text, nameToType, action: "Remove", danger: true }))) return;
     await runWithToast(
       () => sendJson("DELETE", `/${kind}/${encodeURIComponent(resource.id)}`),
       `Removed ${resource.name}.`,
@@ -102,13 +104,13 @@ export function ResourceList<T extends Resource>({
   ];
   const removeColumn: Column<T> = {
     title: "",
-    width: "92px",
+    width: "108px",
     numeric: true,
     cell: (resource) =>
       isRemovable(resource) && (
-        <button class="small destructive" aria-label={`Remove ${resource.name}`} onClick={() => void remove(resource)}>
+        <ActionButton class="small destructive" aria-label={`Remove ${resource.name}`} onClick={() => remove(resource)}>
           Remove
-        </button>
+        </ActionButton>
       ),
   };
   return (

@@ -1,6 +1,7 @@
 import { sendJson } from "../api";
 import { canManage } from "../session";
 import type { Service, Task } from "../state";
+import { ActionButton } from "../ui/action-button";
 import { Table } from "../ui/table";
 import { runWithToast } from "../ui/toast";
 import { formatBytes } from "../ui/units";
@@ -27,9 +28,9 @@ export function Canary({ service, tasks }: { service: Service; tasks: readonly T
       <div class="section-header">
         <h2>Canary</h2>
         {canManage(service.stack) && (
-          <button class="primary" onClick={() => void approveUpdate(service)}>
+          <ActionButton class="primary" onClick={() => approveUpdate(service)}>
             Approve
-          </button>
+          </ActionButton>
         )}
       </div>
       <Table

@@ -1,10 +1,11 @@
 import { useState } from "preact/hooks";
-import { FindingNotices } from "../findings/list";
+import { FindingNotices, OutdatedImageNotice } from "../findings/list";
 import { sendJson } from "../api";
 import { healthByService, currentTasksByService, tasksByService } from "../live";
 import { navigate, pageUrl } from "../router";
 import { canManage } from "../session";
 import type { Service } from "../state";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { PropertyList } from "../ui/property-list";
@@ -22,13 +23,18 @@ import { ServiceSettings } from "./settings";
 import { stripDigest } from "./fields";
 import { ServiceEndpoints } from "./endpoints";
 import { MaintenanceButton } from "./maintenance";
+import { StartNotice } from "./start-notice";
 import { StopStartButtons } from "./stop-start";
 import { Timeline } from "./timeline";
 
 const DIALOGS = { scale: ScaleDialog, update: UpdateDialog, back: RollbackDialog };
 
 async function restart(service: Service): Promise<void> {
-  const text = "All tasks will be replaced in a rolling update, according to the service's update policy.";
+  const text = service.stopped ? (
+    <StartNotice name={service.name} />
+  ) : (
+    "All tasks will be replaced in a rolling update, according to the service's update policy."
+  );
   if (!(await askConfirmation({ title: `Restart ${service.name}?`, text, action: "Restart" }))) return;
   await runWithToast(async () => {
     const details = await inspectService(service.id);
@@ -64,12 +70,12 @@ function Actions({ service, running }: { service: Service; running: number }) {
       )}
       <button onClick={() => setOpen("update")}>Update</button>
       <button onClick={() => setOpen("back")}>Roll back</button>
-      <button onClick={() => void restart(service)}>Restart</button>
+      <ActionButton onClick={() => restart(service)}>Restart</ActionButton>
       <MaintenanceButton service={service} />
       <StopStartButtons name={service.name} services={[service]} />
-      <button class="destructive" onClick={() => void remove(service)}>
+      <ActionButton class="destructive" onClick={() => remove(service)}>
         Remove
-      </button>
+      </ActionButton>
       {View && <View service={service} running={running} onClose={() => setOpen(null)} />}
     </>
   );
@@ -103,6 +109,14 @@ function RecentRestarts({ restarts }: { restarts: NonNullable<Service["restarts"
   );
 }
 
+function MemoryKills({ kills }: { kills: NonNullable<Service["memory_kills"]> }) {
+  return (
+    <span>
+      {kills.Count}, last <RelativeTime at={Date.parse(kills.LastAt) / 1000} />: {kills.LastCause}
+    </span>
+  );
+}
+
 export function ServiceDetail({ service }: { service: Service }) {
   const state = healthByService.value.get(service.id)!;
   const tasks = tasksByService.value.get(service.id) ?? [];
@@ -120,6 +134,7 @@ export function ServiceDetail({ service }: { service: Service }) {
         <Actions service={service} running={state.running} />
       </PageHeader>
       <FindingNotices health={state} />
+      <OutdatedImageNotice serviceId={service.id} />
       <PropertyList
         items={[
           ["Image", <span class="mono">{stripDigest(service.image)}</span>],
@@ -131,6 +146,7 @@ export function ServiceDetail({ service }: { service: Service }) {
           ["Autoscaling", service.follows],
           ["Next run", !!service.next && !service.stopped && <AbsoluteTime time={service.next} />],
           ["Recent restarts", service.restarts && <RecentRestarts restarts={service.restarts} />],
+          ["Processes killed for memory", service.memory_kills && <MemoryKills kills={service.memory_kills} />],
           ["Updated", <RelativeTime at={service.updated} />],
           ["Created", <RelativeTime at={service.created} />],
           ["Last update", service.update?.message !== service.health.why && service.update?.message],

@@ -1,4 +1,5 @@
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
+import { useReview } from "../deploy/review";
 import type { Service } from "../state";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
@@ -7,8 +8,9 @@ import { toast } from "../ui/toast";
 import { formatCount } from "../ui/units";
 import { applyEdits, settingFields } from "./fields";
 import { useServiceDetails } from "./use-service-details";
-import { UpdateChanges, canSubmit, useUpdatePlan } from "./plan";
+import { UpdateChanges, canSubmit, planServiceUpdate } from "./plan";
 import { type ServiceDetails, inspectService, updateService } from "./requests";
+import { StartNotice } from "./start-notice";
 import { UpdateForm } from "./update";
 
 interface Props {
@@ -53,6 +55,7 @@ export function ScaleDialog({ service, running, onClose }: Props) {
           />
         </label>
         <p class="hint">{formatCount(running, "task")} running now.</p>
+        {service.stopped && replicas > 0 && <StartNotice name={service.name} />}
       </Form>
     </Dialog>
   );
@@ -93,22 +96,27 @@ function RollbackForm({
   service: Service;
   onClose: () => void;
 }) {
-  const plan = useUpdatePlan(details, details.PreviousSpec ? details.Spec : null, "?rollback=previous");
-  const restored = typeof plan === "string" ? undefined : plan?.RestoredValues;
+  const planner = useMemo(
+    () =>
+      details.PreviousSpec ? () => planServiceUpdate(details.ID, async ({ Spec }) => Spec, "&rollback=previous") : null,
+    [details],
+  );
+  const review = useReview(planner);
+  const restored = review.pending?.plan.RestoredValues;
   const submit = async (): Promise<void> => {
-    await updateService(details, details.Spec, "&rollback=previous");
+    if (!(await review.confirm())) return;
     toast(`Rolling back ${service.name}.`);
     onClose();
   };
   return (
-    <Form action="Roll back" canSubmit={canSubmit(plan)} submit={submit} onCancel={onClose}>
+    <Form action="Roll back" canSubmit={canSubmit(review)} submit={submit} onCancel={onClose}>
       {restored?.length ? (
         <Notice tone="warn">
           This restores the earlier values of {restored.join(", ")}, which may have been revoked.
         </Notice>
       ) : null}
       {details.PreviousSpec ? (
-        <UpdateChanges plan={plan} stack={service.stack} />
+        <UpdateChanges review={review} stack={service.stack} />
       ) : (
         <p>This service has no previous version to roll back to.</p>
       )}

@@ -1,4 +1,4 @@
-import { currentTasksByService, nodes } from "../live";
+import { currentTasksByService, nodes, isTaskRunning } from "../live";
 import { clusterHost } from "../session";
 import type { Service } from "../state";
 import { isBrowsable, publishedPortUrl } from "./links";
@@ -6,7 +6,7 @@ import { isBrowsable, publishedPortUrl } from "./links";
 /** Returns the address of a node that serves the port, or "" if none does. */
 function findPortHost(service: Service, port: string): string {
   if (!service.host_ports?.includes(port) || nodes.value.size === 1) return clusterHost();
-  const task = currentTasksByService.value.get(service.id)?.find(({ state }) => state === "running");
+  const task = currentTasksByService.value.get(service.id)?.find(isTaskRunning);
   return nodes.value.get(task?.node ?? "")?.address ?? "";
 }
 

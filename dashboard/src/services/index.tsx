@@ -1,5 +1,6 @@
 import { connection, services } from "../live";
 import { type PageProps, pageUrl } from "../router";
+import { canCall } from "../session";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, searchText } from "../ui/search-field";
 import { LoadingPage } from "../ui/loading";
@@ -23,9 +24,11 @@ export default function Services({ segments: [id] }: PageProps) {
         <ServiceTable services={[...services.value.values()]} search={searchText()} />
       ) : (
         <EmptyState title="No services yet">
-          <a class="button primary" href={pageUrl("deploy")}>
-            Deploy a compose file
-          </a>
+          {canCall("POST /dashboard/project") && (
+            <a class="button primary" href={pageUrl("deploy")}>
+              Deploy a compose file
+            </a>
+          )}
         </EmptyState>
       )}
     </>

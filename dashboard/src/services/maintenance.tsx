@@ -1,5 +1,6 @@
 import { sendJson } from "../api";
 import type { Service } from "../state";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { runWithToast } from "../ui/toast";
 
@@ -18,7 +19,8 @@ async function confirmMaintenance(service: Service): Promise<void> {
 }
 
 export function MaintenanceButton({ service }: { service: Service }) {
-  if (service.maintenance) return <button onClick={() => void setMaintenance(service, false)}>End maintenance</button>;
+  if (service.maintenance)
+    return <ActionButton onClick={() => setMaintenance(service, false)}>End maintenance</ActionButton>;
   if (service.maintenance === undefined || !service.urls?.length) return null;
-  return <button onClick={() => void confirmMaintenance(service)}>Maintenance</button>;
+  return <ActionButton onClick={() => confirmMaintenance(service)}>Maintenance</ActionButton>;
 }

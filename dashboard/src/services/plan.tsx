@@ -1,46 +1,38 @@
-import { useEffect, useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { Masked, StepView } from "../deploy/plan";
+import { type PendingPlan, type Review, ReviewStatus } from "../deploy/review";
 import type { Plan } from "../deploy/steps";
-import type { ServiceDetails } from "./requests";
 import type { ServiceSpec } from "./fields";
+import { type ServiceDetails, inspectService, updateService } from "./requests";
+import { StartNotice } from "./start-notice";
 
-const DEBOUNCE_MS = 300; // ms; debounce delay after the last keystroke
+/** Returns the spec to send for the service as it is now. */
+type Edit = (current: ServiceDetails) => Promise<ServiceSpec>;
 
 /**
- * Requests the managers' plan for an update. Returns an error message if it is rejected, and null if there is no spec
- * or no response yet.
+ * Plans an update. `edit` is applied again at the confirmation, so that a change to other settings stays. If that gives
+ * another plan, the managers refuse it.
  */
-export function useUpdatePlan({ ID }: ServiceDetails, spec: ServiceSpec | null, query = ""): Plan | string | null {
-  const [plan, setPlan] = useState<Plan | string | null>(null);
-  const text = spec && JSON.stringify(spec);
-  useEffect(() => {
-    setPlan(null);
-    if (!text) return undefined;
-    let isCurrent = true;
-    const onResult = (result: Plan | string): unknown => isCurrent && setPlan(result);
-    const requestPlan = (): Promise<unknown> =>
-      sendJson<Plan>("POST", `/shoal/v1/cluster/services/${ID}/plan${query}`, JSON.parse(text)).then(
-        onResult,
-        (error: Error) => onResult(error.message),
-      );
-    const timer = setTimeout(() => void requestPlan(), DEBOUNCE_MS);
-    return () => {
-      isCurrent = false;
-      clearTimeout(timer);
-    };
-  }, [ID, text, query]);
-  return plan;
+export async function planServiceUpdate(id: string, edit: Edit, parameters = ""): Promise<PendingPlan> {
+  const planned = await inspectService(id);
+  const path = `/shoal/v1/cluster/services/${id}/plan?version=${planned.Version.Index}${parameters}`;
+  const plan = await sendJson<Plan>("POST", path, await edit(planned));
+  const send = async (query: string): Promise<Plan> => {
+    // A manager of 0.8.0 does not check the plan, so only the planned version protects another user's change.
+    const current = plan.ID ? await inspectService(id) : planned;
+    await updateService(current, await edit(current), `${parameters}&${query}`);
+    return plan;
+  };
+  return { plan, send };
 }
 
-/** Returns whether the update can be submitted. */
-export const canSubmit = (plan: Plan | string | null): boolean => typeof plan === "object" && Boolean(plan?.Changed);
+export const canSubmit = ({ pending }: Review): boolean => Boolean(pending?.plan.Changed);
 
-export function UpdateChanges({ plan, stack }: { plan: Plan | string | null; stack: string }) {
-  if (typeof plan === "string") return <p class="error-text">{plan}</p>;
-  if (!plan) return <p class="hint">Loading preview…</p>;
+function PlannedChanges({ plan, stack }: { plan: Plan; stack: string }) {
   const [step] = plan.Steps;
-  return plan.Changed && step ? (
+  if (!plan.Changed || !step) return <p class="hint">No changes.</p>;
+  const isStarted = step.Fields?.some(({ Name }) => Name === "state");
+  return (
     <Masked
       plan={plan}
       stack={stack}
@@ -49,11 +41,23 @@ export function UpdateChanges({ plan, stack }: { plan: Plan | string | null; sta
           {shown.Steps.map((each) => (
             <StepView key={each.Name} step={each} />
           ))}
-          {!step.Restarts && <li class="hint">No tasks will restart.</li>}
+          {isStarted && (
+            <li>
+              <StartNotice name={step.Name} />
+            </li>
+          )}
+          {!isStarted && !step.Restarts && <li class="hint">No tasks will restart.</li>}
         </ul>
       )}
     />
-  ) : (
-    <p class="hint">No changes.</p>
+  );
+}
+
+export function UpdateChanges({ review, stack }: { review: Review; stack: string }) {
+  return (
+    <>
+      <ReviewStatus review={review} />
+      {review.pending && <PlannedChanges plan={review.pending.plan} stack={stack} />}
+    </>
   );
 }

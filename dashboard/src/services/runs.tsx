@@ -1,7 +1,7 @@
-import { useEffect } from "preact/hooks";
 import { sendJson } from "../api";
 import { canManage } from "../session";
 import type { Service } from "../state";
+import { ActionButton } from "../ui/action-button";
 import { useFetch } from "../ui/data-hooks";
 import { type Tone } from "../ui/status";
 import { Table } from "../ui/table";
@@ -29,14 +29,13 @@ const startTime = ({ StartedAt, Due }: JobRun): number => Date.parse(StartedAt ?
 
 /** Lists a job's recent runs, newest first. */
 export function JobRuns({ service }: { service: Service }) {
-  const [details, , reload] = useFetch<{ JobStatus?: { Runs?: JobRun[] } }>(`/services/${service.id}`);
-  useEffect(() => void reload(), [service]);
+  const [details] = useFetch<{ JobStatus?: { Runs?: JobRun[] } }>(`/services/${service.id}`);
   const runs = [...(details?.JobStatus?.Runs ?? [])].reverse();
   return (
     <section aria-label="Runs">
       <div class="section-header">
         <h2>Runs</h2>
-        {canManage(service.stack) && <button onClick={() => void runJob(service)}>Run now</button>}
+        {canManage(service.stack) && <ActionButton onClick={() => runJob(service)}>Run now</ActionButton>}
       </div>
       {runs.length > 0 && (
         <Table

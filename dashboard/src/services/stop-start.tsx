@@ -1,4 +1,5 @@
 import type { Service } from "../state";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { runWithProgress, runWithToast } from "../ui/toast";
 import { startServices, stopServices } from "./lifecycle";
@@ -30,8 +31,8 @@ export function StopStartButtons({ name, services, isStack = false }: Props) {
   };
   return (
     <>
-      {stopped.length > 0 && <button onClick={() => void start()}>Start</button>}
-      {stopped.length < services.length && <button onClick={() => void stop()}>Stop</button>}
+      {stopped.length > 0 && <ActionButton onClick={start}>Start</ActionButton>}
+      {stopped.length < services.length && <ActionButton onClick={stop}>Stop</ActionButton>}
     </>
   );
 }

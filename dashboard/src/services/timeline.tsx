@@ -1,9 +1,10 @@
 import { useState } from "preact/hooks";
 import { taskHealth } from "../health";
-import { nodes, services } from "../live";
+import { nodes, services, isTaskRunning } from "../live";
 import { pageUrl } from "../router";
 import { canCall } from "../session";
 import type { Task } from "../state";
+import { taskLogUrl } from "../tasks/log-links";
 import { Icon } from "../ui/icon";
 import { taskName } from "../ui/names";
 import { Table } from "../ui/table";
@@ -80,15 +81,10 @@ export function Timeline({ tasks }: { tasks: readonly Task[] }) {
             minViewport: "half",
             cell: ({ current }) => (
               <>
-                <a
-                  class="icon-link"
-                  href={pageUrl("logs", { task: current.id })}
-                  aria-label={`Logs of ${name(current)}`}
-                  title="Logs"
-                >
+                <a class="icon-link" href={taskLogUrl(current)} aria-label={`Logs of ${name(current)}`} title="Logs">
                   <Icon name="logs" />
                 </a>
-                {current.state === "running" && canCall("POST /containers/{id}/exec") && (
+                {isTaskRunning(current) && canCall("POST /containers/{id}/exec") && (
                   <a
                     class="icon-link"
                     href={pageUrl("terminal", { task: current.id })}

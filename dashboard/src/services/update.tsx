@@ -1,4 +1,5 @@
 import { useMemo, useState } from "preact/hooks";
+import { useReview } from "../deploy/review";
 import type { Service } from "../state";
 import { Form } from "../ui/form";
 import { toast } from "../ui/toast";
@@ -12,8 +13,9 @@ import {
   formatSetting,
 } from "./fields";
 import type { LoadedService } from "./use-service-details";
-import { UpdateChanges, canSubmit, useUpdatePlan } from "./plan";
-import { pinImageDigest, updateService } from "./requests";
+import { UpdateChanges, canSubmit, planServiceUpdate } from "./plan";
+import { type ServiceDetails, pinImageDigest } from "./requests";
+import { StartNotice } from "./start-notice";
 import { Checkbox } from "../ui/checkbox";
 import { maskSettings } from "../variables/masking";
 import { useStoredValues } from "../variables/requests";
@@ -24,6 +26,9 @@ interface Props {
   onClose: () => void;
 }
 
+const DEBOUNCE_MS = 300; // after the last keystroke
+
+/** Holds the edited fields, by path. */
 type Texts = Readonly<Record<string, string>>;
 
 function tryApplyEdits(spec: ServiceSpec, fields: readonly SettingField[], texts: Texts): ServiceSpec | string {
@@ -37,20 +42,34 @@ function tryApplyEdits(spec: ServiceSpec, fields: readonly SettingField[], texts
 const imageOf = (spec: ServiceSpec): string => stripDigest(spec.TaskTemplate.ContainerSpec?.Image ?? "");
 
 /** Renders a form for the commonly changed settings, with the plan of the resulting update. */
-export function UpdateForm({ loaded: { details, names }, service, onClose }: Props) {
+export function UpdateForm({ loaded, service, onClose }: Props) {
+  const [details, setDetails] = useState(loaded.details);
   const fields = useMemo(
-    () => settingFields(names).filter((field) => appliesToMode(field, details.Spec)),
-    [names, details],
+    () => settingFields(loaded.names).filter((field) => appliesToMode(field, loaded.details.Spec)),
+    [loaded],
   );
   const [texts, setTexts] = useState<Texts>({});
   const [isRevealed, setIsRevealed] = useState(false);
   const stored = useStoredValues(service.stack);
   const updated = useMemo(() => tryApplyEdits(details.Spec, fields, texts), [details, fields, texts]);
   const error = typeof updated === "string" ? updated : "";
-  const plan = useUpdatePlan(details, typeof updated === "string" || updated === details.Spec ? null : updated);
+  const isEdited = Object.keys(texts).length > 0;
+
+  const planner = useMemo(() => {
+    const edit = async (current: ServiceDetails): Promise<ServiceSpec> => {
+      setDetails(current); // the other fields follow the service
+      const spec = applyEdits(current.Spec, fields, texts);
+      return imageOf(spec) === imageOf(current.Spec) ? spec : pinImageDigest(spec);
+    };
+    return isEdited && !error ? () => planServiceUpdate(service.id, edit) : null;
+  }, [fields, texts, error]);
+  const review = useReview(planner, DEBOUNCE_MS);
+  const setText = (field: SettingField, text: string): void => {
+    const { [field.path]: _, ...others } = texts;
+    setTexts(text === formatSetting(field, details.Spec) ? others : { ...others, [field.path]: text });
+  };
   const submit = async (): Promise<void> => {
-    const spec = updated as ServiceSpec;
-    await updateService(details, imageOf(spec) === imageOf(details.Spec) ? spec : await pinImageDigest(spec));
+    if (!(await review.confirm())) return;
     toast(`Updating ${service.name}.`);
     onClose();
   };
@@ -64,13 +83,14 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
       key={field.path}
       field={field}
       text={texts[field.path] ?? formatSetting(field, shownSpec)}
-      disabled={isMasked(field)}
-      onChange={(text) => setTexts({ ...texts, [field.path]: text })}
+      disabled={isMasked(field) && !(field.path in texts)}
+      onChange={(text) => setText(field, text)}
     />
   );
   const groups = [...new Set(fields.map(({ group }) => group))];
   return (
-    <Form action="Update" canSubmit={!error && canSubmit(plan)} submit={submit} onCancel={onClose}>
+    <Form action="Update" canSubmit={canSubmit(review)} submit={submit} onCancel={onClose}>
+      {service.stopped && <StartNotice name={service.name} />}
       {service.stack && (
         <p class="hint">
           This service belongs to the stack {service.stack}. The next deployment resets it to the compose file, but can
@@ -85,13 +105,9 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
         </details>
       ))}
       <h3>Changes</h3>
-      {error ? (
-        <p class="error-text">{error}</p>
-      ) : updated === details.Spec ? (
-        <p class="hint">No changes.</p>
-      ) : (
-        <UpdateChanges plan={plan} stack={service.stack} />
-      )}
+      {error && <p class="error-text">{error}</p>}
+      {!isEdited && <p class="hint">No changes.</p>}
+      {planner && <UpdateChanges review={review} stack={service.stack} />}
     </Form>
   );
 }
@@ -121,14 +137,16 @@ function SettingInput({
           ))}
         </select>
       ) : multiline ? (
-        <textarea
-          rows={Math.min(Math.max(text.split("\n").length, 1), 12)}
-          spellcheck={false}
-          placeholder={example}
-          value={text}
-          disabled={disabled}
-          onInput={change}
-        />
+        <span class="services-text" data-text={text}>
+          <textarea
+            rows={1}
+            spellcheck={false}
+            placeholder={example}
+            value={text}
+            disabled={disabled}
+            onInput={change}
+          />
+        </span>
       ) : (
         <input class="mono" placeholder={example} value={text} disabled={disabled} onInput={change} />
       )}

@@ -1,5 +1,5 @@
-import { useEffect, useState } from "preact/hooks";
 import { getJson } from "../api";
+import { useLoader } from "../ui/data-hooks";
 import type { ObjectNames } from "./entries";
 import { type ServiceDetails, inspectService } from "./requests";
 
@@ -17,23 +17,22 @@ export interface LoadedService {
   names: ObjectNames;
 }
 
+async function fetchService(id: string): Promise<LoadedService> {
+  const filter = encodeURIComponent(JSON.stringify({ scope: ["swarm"] }));
+  const [details, networks, secrets, configs] = await Promise.all([
+    inspectService(id),
+    fetchNames(`/networks?filters=${filter}`),
+    fetchNames("/secrets"),
+    fetchNames("/configs"),
+  ]);
+  return { details, names: { networks, secrets, configs } };
+}
+
 /**
  * Loads a service and the names of the objects it references. Returns an error message on failure and null while
- * loading. Changing `version` triggers a reload.
+ * loading. A form edits the result, so only a change of `version` triggers a reload.
  */
 export function useServiceDetails(id: string, version = 0): LoadedService | string | null {
-  const [loaded, setLoaded] = useState<LoadedService | string | null>(null);
-  useEffect(() => {
-    const filter = encodeURIComponent(JSON.stringify({ scope: ["swarm"] }));
-    Promise.all([
-      inspectService(id),
-      fetchNames(`/networks?filters=${filter}`),
-      fetchNames("/secrets"),
-      fetchNames("/configs"),
-    ]).then(
-      ([details, networks, secrets, configs]) => setLoaded({ details, names: { networks, secrets, configs } }),
-      (error: Error) => setLoaded(error.message),
-    );
-  }, [id, version]);
-  return loaded;
+  const [loaded, error] = useLoader(`${id} ${version}`, () => fetchService(id), { isSnapshot: true });
+  return error || loaded;
 }

@@ -1,18 +1,15 @@
 import { stripAnsi } from "../logs/ansi";
-import { useFetch, usePolling } from "../ui/data-hooks";
+import { useFetch } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
 import { Loading } from "../ui/loading";
-import { BUILD_POLL_INTERVAL_MS, stackPath } from "./history";
+import { stackPath } from "./history";
 
 interface Build {
   Log: string;
-  FinishedAt: string | null;
-  RetryAt: string | null;
 }
 
 export function BuildLog({ stack, build }: { stack: string; build: number }) {
-  const [loaded, error, reload] = useFetch<Build>(`${stackPath(stack)}/builds/${build}`);
-  usePolling(reload, BUILD_POLL_INTERVAL_MS, !loaded?.FinishedAt || Boolean(loaded.RetryAt));
+  const [loaded, error] = useFetch<Build>(`${stackPath(stack)}/builds/${build}`);
   const text = loaded?.Log.split("\n").map(stripAnsi).join("\n");
   return (
     <>
@@ -31,9 +28,6 @@ export function BuildLogDialog({ stack, build, onClose }: { stack: string; build
   return (
     <Dialog wide title={`Build ${build} of ${stack}`} onClose={onClose}>
       <BuildLog stack={stack} build={build} />
-      <div class="actions end">
-        <button onClick={onClose}>Close</button>
-      </div>
     </Dialog>
   );
 }

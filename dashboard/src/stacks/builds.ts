@@ -1,5 +1,5 @@
 /** Requests about the builds of a followed stack, which wait for their result like `shoal stack sync`. */
-import { ApiError, getJson, sendJson } from "../api";
+import { getJson, isRejection, sendJson } from "../api";
 import { type RevisionSource, stackPath } from "./history";
 
 const POLL_INTERVAL_MS = 1000;
@@ -30,8 +30,6 @@ export interface Poll {
 
 export const fetchBuilds = (stack: string): Promise<BuildList> =>
   getJson(`${stackPath(stack)}/builds`, AbortSignal.timeout(REQUEST_TIMEOUT_MS));
-
-const isRejection = (error: unknown): boolean => error instanceof ApiError && error.status >= 400 && error.status < 500;
 
 async function waitForBuilds(stack: string, isDone: (list: BuildList) => boolean): Promise<BuildList> {
   let answeredAt = performance.now();

@@ -1,6 +1,5 @@
 /** Deploys a followed stack's latest commit, or cancels its build, and reports the outcome on whichever page is open. */
 import { sendJson } from "../api";
-import { invalidateFindings } from "../findings/store";
 import { navigate, pageUrl } from "../router";
 import { askConfirmation } from "../ui/dialog";
 import { runWithToast, toast } from "../ui/toast";
@@ -18,7 +17,6 @@ async function reportingErrors(action: () => Promise<void>): Promise<void> {
   } catch (error) {
     toast(error instanceof Error ? error.message : String(error), true);
   }
-  invalidateFindings();
 }
 
 function toastOutcome(stack: string, build: Build): void {
@@ -57,7 +55,7 @@ async function explainSkippedCommit(stack: string, build: Build): Promise<string
 
 async function followPoll(stack: string, { build, isNew }: Poll, needsBuild = false): Promise<void> {
   if (!build) return toast(`Nothing to deploy: ${stack} has no new commit.`);
-  if (isNew) return reportOutcome(stack, build);
+  if (isNew) return void reportingErrors(() => reportOutcome(stack, build)); // the button does not wait for the build
 
   const commit = shortCommit(build.Source.Commit);
   const reason = await explainSkippedCommit(stack, build);
@@ -116,5 +114,4 @@ export async function cancelBuild(stack: string, build: number): Promise<void> {
   if (!(await askConfirmation({ title, text, action: "Stop the build", danger: true }))) return;
   const path = `${stackPath(stack)}/builds/${build}/cancel?by=${LOCAL_AUTHOR}`;
   await runWithToast(() => sendJson("POST", path), `Canceled build ${build} of ${stack}.`);
-  invalidateFindings();
 }

@@ -1,3 +1,4 @@
+import { ActionButton } from "../ui/action-button";
 import { useState } from "preact/hooks";
 import type { DeployProblem, Finding } from "../findings/finding";
 import { pageUrl } from "../router";
@@ -29,7 +30,10 @@ export function explainDeployProblem({
   }
 }
 
-function adviseOnFailedBuild({ RestrictingUser: user }: DeployProblem): string {
+function adviseOnFailedBuild({ RestrictingUser: user, AdminCommand: command }: DeployProblem): string {
+  if (command) {
+    return `It needs more than the deploy role, so the services are unchanged. Remove the settings under Details. To give everyone who can push the admin role instead, an admin connects the repository again with that role, or runs: ${command}`;
+  }
   if (!user) return "The services are unchanged. Push a fix, or retry.";
   return `It has only the deploy role, because user ${user} has changed the stack. If it needs more, an admin has to approve those changes. Otherwise, push a fix, or retry.`;
 }
@@ -47,13 +51,13 @@ export function DeployProblemView({ finding }: { finding: Finding }) {
       {problem && canManage(stack) && (
         <div class="actions">
           {problem.RestrictingUser && <ReviewButton stack={stack} class="small primary" />}
-          <button class="small" onClick={() => void deployFromGit(stack)}>
+          <ActionButton class="small" onClick={() => deployFromGit(stack)}>
             Retry
-          </button>
+          </ActionButton>
           {problem.Kind === "commit_blocked" && (
-            <button class="small" onClick={() => void deployBlockedCommit(stack, problem.Commit, reason)}>
+            <ActionButton class="small" onClick={() => deployBlockedCommit(stack, problem.Commit, reason)}>
               Deploy anyway
-            </button>
+            </ActionButton>
           )}
           {problem.Kind === "build_failed" && (
             <button class="small" onClick={() => setShowsLog(true)}>

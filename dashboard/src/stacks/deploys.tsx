@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { canManage } from "../session";
 import type { Stack } from "../state";
+import { ActionButton } from "../ui/action-button";
 import { EmptyState } from "../ui/empty-state";
 import { BuildLogDialog } from "./build-log";
 import { cancelBuild, deployFromGit, redeploy } from "./commit-actions";
@@ -24,19 +25,19 @@ function BuildActions({ stack, deploy }: { stack: Stack; deploy: Deploy }) {
   return (
     <>
       {(isRunning || deploy.RetryAt) && (
-        <button class="small destructive" onClick={() => void cancelBuild(stack.name, build)}>
+        <ActionButton class="small destructive" onClick={() => cancelBuild(stack.name, build)}>
           Cancel build
-        </button>
+        </ActionButton>
       )}
       {(status === "failed" || status === "canceled") && (
-        <button class="small" onClick={() => void deployFromGit(stack.name)}>
+        <ActionButton class="small" onClick={() => deployFromGit(stack.name)}>
           Retry
-        </button>
+        </ActionButton>
       )}
       {status === "succeeded" && (
-        <button class="small" onClick={() => void redeploy(stack.name)}>
+        <ActionButton class="small" onClick={() => redeploy(stack.name)}>
           Redeploy
-        </button>
+        </ActionButton>
       )}
     </>
   );
@@ -50,7 +51,7 @@ function DeployItem({ stack, details, deploy, isServing }: ItemProps) {
   const canRollBack = revision > 0 && revision !== stack.revision;
   const isLatestBuild = build > 0 && details.History.every(({ Build = 0 }) => Build <= build);
   return (
-    <RevisionItem revision={deploy} title={revision ? `Revision ${revision}` : `Build ${build}`}>
+    <RevisionItem stack={stack.name} revision={deploy} title={revision ? `Revision ${revision}` : `Build ${build}`}>
       <span class="actions">
         {isServing && <span class="hint">serving</span>}
         {canManage(stack.name) && canRollBack && (

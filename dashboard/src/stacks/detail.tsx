@@ -12,6 +12,7 @@ import { ServiceTable } from "../services/list";
 import { StopStartButtons } from "../services/stop-start";
 import { canManage } from "../session";
 import type { Service, Stack } from "../state";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
@@ -32,13 +33,17 @@ import { StackStorage } from "./storage";
 
 const TABS = { status: "Status", deploys: "Deploys", variables: "Variables", logs: "Logs", storage: "Storage" };
 
-async function remove(name: string, serviceCount: number): Promise<void> {
+async function remove(name: string, serviceCount: number, repository = ""): Promise<void> {
   const preview = findPreview(name);
   if (preview) {
     if (await removePreview(preview)) navigate(pageUrl("stacks"));
     return;
   }
-  const text = `This removes ${formatCount(serviceCount, "service")} and the stack's networks, secrets and configs that nothing else uses. Volumes are kept.`;
+  const text = [
+    `This removes ${formatCount(serviceCount, "service")} and the stack's networks, secrets and configs that nothing else uses.`,
+    repository && `The stack stops following ${repository}.`,
+    "Volumes and stored variables are kept. You can then remove the variables under Stacks.",
+  ].join(" ");
   if (!(await askConfirmation({ title: `Remove stack ${name}?`, text, action: "Remove", danger: true }))) return;
   if (await runWithToast(() => sendJson("DELETE", stackPath(name)), `Removed ${name}.`)) navigate(pageUrl("stacks"));
 }
@@ -105,9 +110,9 @@ export function StackDetail({ stack, tab }: { stack: Stack; tab: string }) {
         {canManage(stack.name) && (
           <>
             {details?.Follow && (
-              <button class="primary" onClick={() => void deployFromGit(stack.name)}>
+              <ActionButton class="primary" onClick={() => deployFromGit(stack.name)}>
                 Deploy from Git
-              </button>
+              </ActionButton>
             )}
             {details && !details.Follow && (
               <a class="button" href={pageUrl("deploy", { stack: stack.name })}>
@@ -115,9 +120,12 @@ export function StackDetail({ stack, tab }: { stack: Stack; tab: string }) {
               </a>
             )}
             <StopStartButtons name={stack.name} services={members} isStack />
-            <button class="quiet destructive" onClick={() => void remove(stack.name, members.length)}>
+            <ActionButton
+              class="quiet destructive"
+              onClick={() => remove(stack.name, members.length, details?.Follow?.URL)}
+            >
               Remove
-            </button>
+            </ActionButton>
           </>
         )}
       </PageHeader>

@@ -1,15 +1,17 @@
 /** API types of a stack's revision history, and a hook that keeps it current. */
-import { useCallback, useEffect, useState } from "preact/hooks";
 import { getJson } from "../api";
-import { healthByService, services, stacks } from "../live";
-import { usePolling } from "../ui/data-hooks";
-
-export const BUILD_POLL_INTERVAL_MS = 2000;
+import { useLoader } from "../ui/data-hooks";
 
 export interface RevisionSource {
   Commit: string;
   Subject: string;
   Uncommitted: boolean;
+}
+
+export interface ServiceProgress {
+  ServiceID?: string;
+  State?: string; // omitted while it is "deploying"
+  Error?: string;
 }
 
 export interface Revision {
@@ -20,6 +22,7 @@ export interface Revision {
   Source?: RevisionSource | null;
   Status?: "deploying" | "succeeded" | "failed" | "superseded" | "";
   Message?: string; // the error, or what the deploy is waiting for
+  Progress?: Record<string, ServiceProgress>; // by compose key
   Changes?: string[] | null; // null if the preceding revision is no longer retained
   Contents?: Record<string, string>; // fingerprints, keyed by secrets.NAME or configs.NAME
 }
@@ -44,6 +47,7 @@ export interface FollowSettings {
   ExplicitPath?: boolean;
   Secret?: string;
   User?: string;
+  Role?: "admin" | "deploy"; // of the commits if there is no `User`; a request without it keeps the role
 }
 
 export interface CommitRole {
@@ -91,29 +95,12 @@ export function fetchStackDetails(name: string, withOutput = false): Promise<Sta
   return getJson(`${stackPath(name)}?projects=0${withOutput ? "&output=1" : ""}`);
 }
 
-/** Fetches the named stacks, and again when one is deployed or its health changes. Returns null until they are loaded. */
+/** Keeps the named stacks' details current. Returns null until they are loaded. */
 export function useStackDetails(
   names: readonly string[],
   withOutput = false,
 ): [details: StackDetails[] | null, error: string] {
-  const [result, setResult] = useState<[StackDetails[] | null, string]>([null, ""]);
-  const revisions = names.map((name) => [name, stacks.value.get(name)?.revision, stacks.value.get(name)?.status]);
-  const states = [...services.value.values()]
-    .filter(({ stack }) => names.includes(stack))
-    .map(({ id, health }) => `${health?.state} ${healthByService.value.get(id)?.label} ${health?.why}`);
-
-  // Builds are not part of the live state. The interval starts again with each result, so slow requests finish.
-  const [polled, setPolled] = useState<typeof result | null>(null);
-  const poll = useCallback(() => setPolled(result), [result]);
-  usePolling(poll, BUILD_POLL_INTERVAL_MS, result[0]?.some(({ Follow }) => Follow) ?? false);
-
-  useEffect(() => {
-    let isCurrent = true;
-    Promise.all(names.map((name) => fetchStackDetails(name, withOutput))).then(
-      (details) => isCurrent && setResult([details, ""]),
-      (error: Error) => isCurrent && setResult(([details]) => [details, error.message]),
-    );
-    return () => void (isCurrent = false);
-  }, [revisions.join(), states.join(), polled]);
-  return result;
+  const load = (): Promise<StackDetails[]> => Promise.all(names.map((name) => fetchStackDetails(name, withOutput)));
+  const [details, error] = useLoader(names.join(), load);
+  return [details, error];
 }

@@ -7,6 +7,7 @@ import { SearchField, searchText } from "../ui/search-field";
 import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { formatCount } from "../ui/units";
+import { UndeployedVariables } from "../variables/undeployed";
 import { StackDetail } from "./detail";
 import { StackTable, productionStacks } from "./list";
 import { PreviewSection } from "./previews";
@@ -37,6 +38,7 @@ export default function Stacks({ segments: [name, tab] }: PageProps) {
         <EmptyState title="No stacks yet">Deploy a compose file to create a stack.</EmptyState>
       )}
       <PreviewSection search={searchText()} />
+      <UndeployedVariables />
     </>
   );
 }

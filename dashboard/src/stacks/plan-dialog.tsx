@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useCallback } from "preact/hooks";
 import { PlanView } from "../deploy/plan";
-import type { Plan } from "../deploy/steps";
+import { type Planner, ReviewStatus, useReview } from "../deploy/review";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { toast } from "../ui/toast";
@@ -11,18 +11,18 @@ interface Props {
   title: string;
   action: string;
   successMessage: string;
-  send: (isDryRun: boolean) => Promise<Plan>;
+  /** Only the first one is used. */
+  planner: Planner;
   onClose: () => void;
   children?: ComponentChildren;
 }
 
 /** Plans a request that creates a revision, and sends it once the user confirms. */
-export function PlanDialog({ title, action, successMessage, send, onClose, children }: Props) {
-  const [plan, setPlan] = useState<Plan | null>(null);
-  const [error, setError] = useState("");
-  useEffect(() => void send(true).then(setPlan, (error: Error) => setError(error.message)), []);
+export function PlanDialog({ title, action, successMessage, planner, onClose, children }: Props) {
+  const review = useReview(useCallback(planner, []));
+  const plan = review.pending?.plan;
   const submit = async (): Promise<void> => {
-    await send(false);
+    if (!(await review.confirm())) return;
     toast(successMessage);
     onClose();
   };
@@ -30,10 +30,9 @@ export function PlanDialog({ title, action, successMessage, send, onClose, child
     <Dialog wide title={title} onClose={onClose}>
       <Form action={action} canSubmit={Boolean(plan?.Changed)} submit={submit} onCancel={onClose}>
         {children}
-        {error && <p class="error-text">{error}</p>}
+        <ReviewStatus review={review} />
         {plan && Boolean(plan.RestoredVariables?.length) && <ApprovalWarning stack={plan.Name} />}
         {plan && <PlanView plan={plan} />}
-        {!error && !plan && <p class="hint">Loading preview…</p>}
       </Form>
     </Dialog>
   );

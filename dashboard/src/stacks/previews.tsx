@@ -1,10 +1,10 @@
 import { sendJson } from "../api";
-import { invalidateFindings } from "../findings/store";
 import type { Health } from "../health";
 import { services, stacks } from "../live";
 import { PREVIEWS_PATH, type Preview, previews } from "../previews/store";
 import { pageUrl } from "../router";
 import { canCall } from "../session";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { matchesSearch } from "../ui/search-field";
 import { Status } from "../ui/status";
@@ -19,7 +19,6 @@ export async function removePreview({ ID, Name }: Preview): Promise<boolean> {
   const title = `Remove preview ${Name}?`;
   if (!(await askConfirmation({ title, text, action: "Remove", danger: true }))) return false;
   const isAccepted = await runWithToast(() => sendJson("DELETE", `${PREVIEWS_PATH}/${ID}`), `Removing ${Name}.`);
-  invalidateFindings();
   return isAccepted;
 }
 
@@ -97,14 +96,14 @@ const ACTION_COLUMN: Column<Preview> = {
   title: "Actions",
   width: "108px",
   cell: (preview) => (
-    <button
+    <ActionButton
       class="small destructive"
       aria-label={`Remove ${preview.Name}`}
       disabled={preview.IsRemoving}
-      onClick={() => void removePreview(preview)}
+      onClick={() => removePreview(preview)}
     >
       Remove
-    </button>
+    </ActionButton>
   ),
 };
 

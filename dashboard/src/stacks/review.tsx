@@ -1,6 +1,7 @@
-import { useEffect, useState } from "preact/hooks";
-import { ApiError, getJson } from "../api";
+import { useState } from "preact/hooks";
+import { ApiError } from "../api";
 import { canManage } from "../session";
+import { useFetch } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { Loading } from "../ui/loading";
@@ -28,14 +29,8 @@ export function ReviewButton({ stack, class: className }: { stack: string; class
 
 /** Approves exactly what it shows: the managers reject the fingerprint of an outdated review. */
 function ReviewDialog({ stack, onClose }: { stack: string; onClose: () => void }) {
-  const [review, setReview] = useState<Review | null>(null);
-  const [error, setError] = useState("");
-  const load = (): Promise<void> =>
-    getJson<Review>(`${stackPath(stack)}/review`).then(setReview, (error: Error) => {
-      setReview(null);
-      setError(error.message);
-    });
-  useEffect(() => void load(), [stack]);
+  const [loaded, error, reload] = useFetch<Review>(`${stackPath(stack)}/review`, { isSnapshot: true });
+  const review = error ? null : loaded;
 
   const approve = async (): Promise<void> => {
     try {
@@ -45,7 +40,7 @@ function ReviewDialog({ stack, onClose }: { stack: string; onClose: () => void }
       void reportPollAfterApproval(stack, waitForPoll);
     } catch (error) {
       if (!(error instanceof ApiError) || error.code !== "stale_review") throw error;
-      await load();
+      await reload();
       throw new Error(STALE_MESSAGE);
     }
   };

@@ -1,4 +1,6 @@
 import type { ComponentChildren } from "preact";
+import { stacks } from "../live";
+import { CrashLogLink } from "../tasks/log-links";
 import { summarizeError } from "../ui/errors";
 import { Status, type Tone } from "../ui/status";
 import { RelativeTime } from "../ui/time";
@@ -16,6 +18,7 @@ const STATUS_TONES: Record<string, Tone> = {
 const DIGEST_CHANGE = /image \S*[0-9a-f]{12} → \S*[0-9a-f]{12}/g;
 
 interface Props {
+  stack: string;
   revision: Deploy;
   title: ComponentChildren;
   /** An action or label, aligned right. */
@@ -23,9 +26,10 @@ interface Props {
 }
 
 /** Renders a revision as a list item, with its outcome and what it changed. */
-export function RevisionItem({ revision, title, children }: Props) {
+export function RevisionItem({ stack, revision, title, children }: Props) {
   const { At, By, Note, Status: status, Message, Changes } = revision;
   const isFailedBuild = status === "failed" && !revision.Number;
+  const isCurrent = revision.Number === stacks.value.get(stack)?.revision;
   return (
     <li class="stacks-item">
       <div>
@@ -47,7 +51,7 @@ export function RevisionItem({ revision, title, children }: Props) {
         )}
         {Message && !isFailedBuild && (
           <p class={status === "failed" ? "error-text" : "hint"} title={Message}>
-            {summarizeError(Message)}
+            {summarizeError(Message)} {status === "failed" && isCurrent && <CrashLogLink stack={stack} />}
           </p>
         )}
         {Changes && <p title={Changes.join("; ")}>{Changes.join("; ").replace(DIGEST_CHANGE, "new image")}</p>}

@@ -1,9 +1,9 @@
-import { sendJson } from "../api";
+import { planRollback } from "../deploy/pending-plan";
 import { summarizeError } from "../ui/errors";
 import { Notice } from "../ui/notice";
 import { PropertyList } from "../ui/property-list";
 import { Commit } from "./commit";
-import { type Deploy, type RevisionSource, LOCAL_AUTHOR, stackPath } from "./history";
+import { type Deploy, type RevisionSource } from "./history";
 import { PlanDialog } from "./plan-dialog";
 
 interface Props {
@@ -13,16 +13,16 @@ interface Props {
   onClose: () => void;
 }
 
-/** Plans and performs a rollback to an earlier revision. */
+/** Plans and performs a rollback to an earlier revision. For one that has failed, that is a retry. */
 export function RollbackDialog({ name, currentSource, target, onClose }: Props) {
+  const isRetry = target.Status === "failed";
+  const revision = `revision ${target.Number}`;
   return (
     <PlanDialog
-      title={`Roll back ${name} to revision ${target.Number}`}
-      action="Roll back"
-      successMessage={`Rolling back ${name} to revision ${target.Number}.`}
-      send={(isDryRun) =>
-        sendJson("POST", `${stackPath(name)}/rollback?to=${target.Number}&by=${LOCAL_AUTHOR}&dry-run=${isDryRun}`)
-      }
+      title={isRetry ? `Retry ${revision} of ${name}` : `Roll back ${name} to ${revision}`}
+      action={isRetry ? "Retry" : "Roll back"}
+      successMessage={isRetry ? `Retrying ${revision} of ${name}.` : `Rolling back ${name} to ${revision}.`}
+      planner={() => planRollback(name, target.Number)}
       onClose={onClose}
     >
       {(currentSource || target.Source) && (
@@ -33,7 +33,7 @@ export function RollbackDialog({ name, currentSource, target, onClose }: Props) 
           ]}
         />
       )}
-      {target.Status === "failed" && (
+      {isRetry && (
         <Notice tone="warn">This revision failed when it was deployed. {summarizeError(target.Message ?? "")}</Notice>
       )}
     </PlanDialog>

@@ -4,9 +4,10 @@ import { canCall } from "../session";
 import type { Service } from "../state";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
-import { VolumeTable, useConsumers } from "../volumes";
+import { UnreachableNodes } from "../ui/unreachable-nodes";
+import { MISSING_VOLUME_FACTS, VolumeTable, useConsumers } from "../volumes";
 import { ScheduleBackupsButton, canScheduleBackups } from "../volumes/schedule-dialog";
-import { useMeasuredVolumes, useVolumes } from "../volumes/use-volumes";
+import { useVolumes } from "../volumes/use-volumes";
 
 /** Returns whether the volume has the stack's prefix. The stack shop does not own the volumes of shop_staging. */
 function isNamedAfter(stack: string, volume: string): boolean {
@@ -16,9 +17,8 @@ function isNamedAfter(stack: string, volume: string): boolean {
 
 /** Lists the volumes that a stack mounts or has created, and their backups. */
 export function StackStorage({ stack, members }: { stack: string; members: readonly Service[] }) {
-  const { volumes: reported, error, reload } = useVolumes();
-  const volumes = useMeasuredVolumes(reported);
-  const consumersOf = useConsumers();
+  const { volumes, unreachable, error, reload } = useVolumes();
+  const consumersOf = useConsumers(unreachable);
   if (error) return <EmptyState title="Failed to load volumes">{error}</EmptyState>;
   if (!volumes) return <Loading />;
 
@@ -28,6 +28,7 @@ export function StackStorage({ stack, members }: { stack: string; members: reado
   const own = volumes.filter(({ Name }) => belongsToStack(Name));
   return (
     <>
+      <UnreachableNodes nodes={unreachable} consequence={MISSING_VOLUME_FACTS} />
       {own.some(canScheduleBackups) && (
         <div class="section-header">
           <h2>Volumes</h2>

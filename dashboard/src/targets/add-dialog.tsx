@@ -39,6 +39,7 @@ export function AddTargetDialog({ onAdded, onClose }: Props) {
   return (
     <Dialog title="Add a backup target" onClose={onClose}>
       <Form
+        flags={{ "--key-file": "Existing key" }}
         action="Add and verify"
         canSubmit={Boolean(target.name && target.repository)}
         submit={submit}

@@ -1,5 +1,5 @@
-import { useCallback, useEffect, useState } from "preact/hooks";
-import { usePolling } from "../ui/data-hooks";
+import { useState } from "preact/hooks";
+import { useLoader } from "../ui/data-hooks";
 import { Notice } from "../ui/notice";
 import { PropertyList } from "../ui/property-list";
 import { Status } from "../ui/status";
@@ -7,8 +7,6 @@ import { RelativeTime } from "../ui/time";
 import { toUnixSeconds } from "../volumes/cluster";
 import { type ScheduleReport, fetchSchedule, formatSchedule } from "./schedule";
 import { ScheduleDialog } from "./schedule-dialog";
-
-const POLL_INTERVAL_MS = 3000;
 
 function BackupStatus({ report }: { report: ScheduleReport }) {
   const { ServedRequests = 0, Failures, Error: problem } = report.Status;
@@ -41,19 +39,9 @@ function ScheduleDetails({ report }: { report: ScheduleReport }) {
 
 /** Shows the cluster's backup schedule and the outcome of its last backup. */
 export function ClusterBackups({ targets }: { targets: readonly string[] }) {
-  const [report, setReport] = useState<ScheduleReport | null>(); // undefined while loading
-  const [error, setError] = useState("");
+  const [loaded, error, reload] = useLoader("schedule", async () => ({ report: await fetchSchedule() }));
+  const report = loaded?.report; // undefined while loading
   const [isEditing, setEditing] = useState(false);
-  const reload = useCallback(async () => {
-    try {
-      setReport(await fetchSchedule());
-      setError("");
-    } catch (error) {
-      setError(error instanceof Error ? error.message : String(error));
-    }
-  }, []);
-  useEffect(() => void reload(), [reload]);
-  usePolling(reload, POLL_INTERVAL_MS, !isEditing);
 
   return (
     <section class="targets-schedule" aria-label="Cluster backups">
@@ -71,12 +59,7 @@ export function ClusterBackups({ targets }: { targets: readonly string[] }) {
       {report === null && <p>The cluster has no backup schedule.{!targets.length && " Add a target first."}</p>}
       {report && <ScheduleDetails report={report} />}
       {isEditing && (
-        <ScheduleDialog
-          report={report ?? null}
-          targets={targets}
-          onSaved={setReport}
-          onClose={() => setEditing(false)}
-        />
+        <ScheduleDialog report={report ?? null} targets={targets} onSaved={reload} onClose={() => setEditing(false)} />
       )}
     </section>
   );

@@ -1,20 +1,19 @@
 import { useState } from "preact/hooks";
 import { canCall } from "../session";
-import { useFetch, usePolling } from "../ui/data-hooks";
+import { useFetch } from "../ui/data-hooks";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
 import { Notice } from "../ui/notice";
 import { PageHeader } from "../ui/page-header";
 import { AddTargetDialog } from "./add-dialog";
 import { ClusterBackups } from "./cluster-backups";
+import { EditTargetDialog, removeTarget } from "./edit-dialog";
 import { KeyDialog } from "./key-dialog";
 import { type AddedTarget, TARGETS_PATH } from "./requests";
 import { type ListedTarget, TargetTable } from "./table";
 import "./targets.css";
 import { targetsWithUnsavedKey } from "./unsaved-keys";
 import { VerifyDialog } from "./verify-dialog";
-
-const POLL_INTERVAL_MS = 3000;
 
 /** A repository that was only used by its address is listed under that address, with its password masked. */
 const isNamed = ({ Name, Repository }: ListedTarget): boolean => Name !== Repository;
@@ -33,17 +32,20 @@ export default function Targets() {
   const [added, setAdded] = useState<AddedTarget>();
   const [revealing, setRevealing] = useState("");
   const [verifying, setVerifying] = useState("");
+  const [editing, setEditing] = useState<ListedTarget>();
   const canAdd = canCall(`POST ${TARGETS_PATH}`);
   const names = (targets ?? []).map(({ Name }) => Name);
   const unsaved = targetsWithUnsavedKey.value;
   const keyTarget = revealing || names.find((name) => unsaved.includes(name));
-  // A request from before a reload may still add its target.
-  usePolling(reload, POLL_INTERVAL_MS, canAdd && unsaved.some((name) => !names.includes(name)));
 
   const finishAdding = async (result: AddedTarget): Promise<void> => {
     setAdded(result);
     await reload();
     setAdding(false);
+  };
+  const finishEditing = async (warnings: string[]): Promise<void> => {
+    setAdded({ warnings, note: "" });
+    await reload();
   };
   return (
     <>
@@ -57,6 +59,7 @@ export default function Targets() {
       {isAdding && <AddTargetDialog onAdded={finishAdding} onClose={() => setAdding(false)} />}
       {!isAdding && keyTarget && <KeyDialog key={keyTarget} name={keyTarget} onClose={() => setRevealing("")} />}
       {verifying && <VerifyDialog name={verifying} onClose={() => setVerifying("")} />}
+      {editing && <EditTargetDialog target={editing} onSaved={finishEditing} onClose={() => setEditing(undefined)} />}
       {added?.warnings.map((warning) => (
         <Notice key={warning} tone="warn">
           {warning}
@@ -65,7 +68,15 @@ export default function Targets() {
       {added?.note && <Notice tone="off">{added.note}</Notice>}
       {error && <EmptyState title="Failed to load backup targets">{error}</EmptyState>}
       {!error && !targets && <Loading />}
-      {targets && <TargetTable targets={targets} onShowKey={setRevealing} onVerify={setVerifying} />}
+      {targets && (
+        <TargetTable
+          targets={targets}
+          onShowKey={setRevealing}
+          onVerify={setVerifying}
+          onEdit={setEditing}
+          onRemove={(target) => removeTarget(target).then(reload)}
+        />
+      )}
       {targets && <ClusterBackups targets={listSchedulableTargets(targets)} />}
     </>
   );

@@ -1,6 +1,8 @@
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
+import { ActionButton } from "../ui/action-button";
 import { Checkbox } from "../ui/checkbox";
 import { CopyableText, EquivalentCommand } from "../ui/copyable";
+import { useLoader } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
 import { downloadFile } from "../ui/download";
 import { Form } from "../ui/form";
@@ -11,14 +13,10 @@ import { setKeyUnsaved, targetsWithUnsavedKey } from "./unsaved-keys";
 
 /** Shows a target's key. For a new target, the dialog stays open until the user confirms that the key is saved. */
 export function KeyDialog({ name, onClose }: { name: string; onClose: () => void }) {
-  const [key, setKey] = useState("");
-  const [error, setError] = useState("");
+  const [key, error, reload] = useLoader(name, () => fetchKey(name), { isSnapshot: true });
   const [isStored, setStored] = useState(false);
   const mustSave = targetsWithUnsavedKey.value.includes(name);
   const command = `${shellCommand(["shoal", "volume", "target", "key", name])} > ${keyFileName(name)}`;
-
-  const load = (): void => void fetchKey(name).then(setKey, ({ message }: Error) => setError(message));
-  useEffect(load, [name]);
 
   const finish = async (): Promise<void> => {
     setKeyUnsaved(name, false);
@@ -30,9 +28,9 @@ export function KeyDialog({ name, onClose }: { name: string; onClose: () => void
     return (
       <Notice tone="bad">
         Cannot load the key of {name}: {error}{" "}
-        <button class="small" onClick={load}>
+        <ActionButton class="small" onClick={reload}>
           Retry
-        </button>
+        </ActionButton>
       </Notice>
     );
   return (

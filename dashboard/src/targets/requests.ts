@@ -39,6 +39,14 @@ export async function addTarget(target: NewTarget): Promise<AddedTarget> {
   return { warnings, note: Note ?? "" };
 }
 
+/** Verifies and stores changes, and returns the server's warnings. Empty fields keep their values. */
+export async function updateTarget(changes: NewTarget, RemoveEnv: readonly string[]): Promise<string[]> {
+  const { Env, Warnings } = await blameField("Env", parseCredentials(changes));
+  const request = { Name: changes.name, Repository: changes.repository, Env, RemoveEnv, Key: changes.key };
+  await sendJson("POST", `${TARGETS_PATH}/update`, request);
+  return Warnings;
+}
+
 export async function fetchKey(Name: string): Promise<string> {
   const { Key } = await sendJson<{ Key: string }>("POST", `${TARGETS_PATH}/key`, { Name });
   return Key;

@@ -67,7 +67,7 @@ export function ScheduleDialog({ report, targets, onSaved, onClose }: Props) {
           label="Interval"
           value={values.Every}
           onInput={edit("Every")}
-          hint="Such as 30m, 6h or 24h."
+          hint="Such as 30m, 6h or 1d."
         />
         <TextField
           name="Keep"

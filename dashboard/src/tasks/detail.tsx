@@ -2,7 +2,7 @@ import type { Finding } from "../findings/finding";
 import { FindingNotices } from "../findings/list";
 import { findingsOf } from "../findings/store";
 import { taskHealth } from "../health";
-import { nodes, services, tasksByService } from "../live";
+import { isTaskRunning, nodes, services } from "../live";
 import { pageUrl } from "../router";
 import { canCall } from "../session";
 import type { Service, Task } from "../state";
@@ -13,14 +13,7 @@ import { taskName } from "../ui/names";
 import { RelativeTime } from "../ui/time";
 import { TaskCharts } from "../usage/charts";
 import { TaskTable } from "./list";
-
-/** Returns the other tasks of the same slot, newest first. */
-function siblings(task: Task): Task[] {
-  const slotKey = (task: Task): string | number => task.slot || task.node;
-  return (tasksByService.value.get(task.service) ?? [])
-    .filter((other) => other.id !== task.id && slotKey(other) === slotKey(task))
-    .sort((a, b) => b.created - a.created);
-}
+import { findSlotSiblings, taskLogUrl } from "./log-links";
 
 /** Returns the service's finding about a denied pull, if that is why this task has not started. */
 function findDeniedPulls(task: Task, service: Service | undefined): Finding[] {
@@ -32,7 +25,7 @@ function findDeniedPulls(task: Task, service: Service | undefined): Finding[] {
 export function TaskDetail({ task }: { task: Task }) {
   const [service, node] = [services.value.get(task.service), nodes.value.get(task.node)];
   const health = taskHealth(task, node);
-  const others = siblings(task);
+  const others = findSlotSiblings(task);
   return (
     <>
       <PageHeader
@@ -43,10 +36,10 @@ export function TaskDetail({ task }: { task: Task }) {
         ]}
         note={<Status tone={health.tone}>{health.label}</Status>}
       >
-        <a class="button" href={pageUrl("logs", { task: task.id })}>
+        <a class="button" href={taskLogUrl(task)}>
           Logs
         </a>
-        {task.state === "running" && canCall("POST /containers/{id}/exec") && (
+        {isTaskRunning(task) && canCall("POST /containers/{id}/exec") && (
           <a class="button" href={pageUrl("terminal", { task: task.id })}>
             Terminal
           </a>

@@ -1,7 +1,9 @@
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { connection, services, tasks } from "../live";
+import { onAccessLost } from "../access";
+import { connection, isTaskRunning, services, tasks } from "../live";
 import { type PageProps, pageUrl, replaceUrl } from "../router";
+import { commandCodec } from "../services/codecs";
 import type { Task } from "../state";
 import { EmptyState } from "../ui/empty-state";
 import { PageHeader } from "../ui/page-header";
@@ -20,6 +22,12 @@ const CUSTOM_COMMAND = "other";
 const sessions = signal<TerminalSession[]>([]);
 const activeSession = signal<TerminalSession | null>(null);
 
+/** Splits a custom command as a shell does. Throws if a quote is not closed. */
+function buildCommand(shell: string, customCommand: string): string[] {
+  if (shell === CUSTOM_COMMAND) return commandCodec.parse(customCommand, undefined) ?? [];
+  return shell ? [shell] : ["sh", "-c", DEFAULT_SHELL_SCRIPT];
+}
+
 function openTaskTerminal(task: Task, command: string[]): void {
   const service = services.peek().get(task.service)?.name ?? task.service;
   openTerminal(task.slot ? `${service}.${task.slot}` : service, task.container, command);
@@ -37,6 +45,8 @@ function close(session: TerminalSession): void {
   sessions.value = sessions.value.filter((other) => other !== session);
   if (activeSession.value === session) activeSession.value = sessions.value.at(-1) ?? null;
 }
+
+onAccessLost(() => sessions.value.forEach(close));
 
 /** Runs shells in containers. `?task=ID` or `?container=ID&name=NAME` opens one immediately. */
 export default function TerminalPage({ query }: PageProps) {
@@ -59,19 +69,17 @@ export default function TerminalPage({ query }: PageProps) {
     openTerminal(query.get("name") ?? container, container, ["sh", "-c", DEFAULT_SHELL_SCRIPT]);
   }, [container]);
 
-  const command =
-    shell === CUSTOM_COMMAND
-      ? customCommand.split(/\s+/).filter(Boolean)
-      : shell
-        ? [shell]
-        : ["sh", "-c", DEFAULT_SHELL_SCRIPT];
   const start = (event: Event): void => {
     event.preventDefault();
     const selected =
       tasks.value.get(task) ??
       [...tasks.value.values()].find((candidate) => hasRunningContainer(candidate) && candidate.service === service);
-    if (selected) openTaskTerminal(selected, command);
-    else toast("This service has no running tasks.", true);
+    if (!selected) return toast("This service has no running tasks.", true);
+    try {
+      openTaskTerminal(selected, buildCommand(shell, customCommand));
+    } catch (error) {
+      toast((error as Error).message, true);
+    }
   };
   return (
     <div class="terminal">
@@ -98,11 +106,14 @@ export default function TerminalPage({ query }: PageProps) {
             <input
               aria-label="Command"
               placeholder="python3 -i"
+              autocapitalize="off"
+              autoCorrect="off"
+              spellcheck={false}
               value={customCommand}
               onInput={(event) => setCustomCommand(event.currentTarget.value)}
             />
           )}
-          <button class="primary" disabled={!service || !command.length}>
+          <button class="primary" disabled={!service || (shell === CUSTOM_COMMAND && !customCommand.trim())}>
             Open
           </button>
         </form>
@@ -118,7 +129,7 @@ export default function TerminalPage({ query }: PageProps) {
   );
 }
 
-const hasRunningContainer = (task: Task): boolean => task.state === "running" && task.container !== "";
+const hasRunningContainer = (task: Task): boolean => isTaskRunning(task) && task.container !== "";
 
 function Screen({ session }: { session: TerminalSession }) {
   const host = useRef<HTMLDivElement>(null);
@@ -131,11 +142,16 @@ function Screen({ session }: { session: TerminalSession }) {
       session.element.remove();
     };
   }, [session]);
+  const tabs = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    const activeTab = tabs.current?.querySelector("span:has([aria-current])");
+    activeTab?.scrollIntoView({ block: "nearest", inline: "nearest" });
+  }, [session]);
   const state = session.state.value;
   return (
     <>
       <div class="terminal-bar">
-        <div class="terminal-tabs">
+        <div ref={tabs} class="terminal-tabs">
           {sessions.value.map((tab) => (
             <span key={tab.element}>
               <button

@@ -1,7 +1,8 @@
 /** A service, stack or container that needs a resource. */
 export interface Consumer {
   name: string;
-  href: string;
+  /** Missing if the dashboard has no page for it. */
+  href?: string;
   /** True if no task needs the resource now, so that it can be removed. */
   isIdle?: boolean;
   /** What stops working if it is removed. */
@@ -14,5 +15,9 @@ export function ConsumerList({ consumers }: { consumers: readonly Consumer[] | n
   const [first] = consumers;
   if (!first) return <span class="hint">unused</span>;
   const names = consumers.map(({ name }) => name).join(", ");
-  return consumers.length > 1 ? <span title={names}>{names}</span> : <a href={first.href}>{first.name}</a>;
+  return consumers.length > 1 || !first.href ? (
+    <span title={names}>{names}</span>
+  ) : (
+    <a href={first.href}>{first.name}</a>
+  );
 }

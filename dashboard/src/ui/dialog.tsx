@@ -1,20 +1,40 @@
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { useEffect, useId, useRef } from "preact/hooks";
+import { useEffect, useId, useRef, useState } from "preact/hooks";
+import { onAccessLost } from "../access";
+import { visitedUrl } from "../router";
+import { isRepeatedClick } from "./action-button";
 import { ConsentNotice, useConsent } from "./consent";
+import { HasActionsContext } from "./dialog-actions";
+import { TextField } from "./field";
+import { Form } from "./form";
 
 interface Props {
   title: string;
-  /** Called for Escape and the backdrop. Without it, the user cannot dismiss the dialog. */
+  /** Called for Close, Escape, the backdrop and navigation. Without it, the user cannot dismiss the dialog. */
   onClose?: (() => void) | undefined;
   children: ComponentChildren;
   wide?: boolean;
 }
 
-/** Renders a modal dialog that is open while mounted. The browser traps focus in it. */
+/** Calls `onLeave` when the user follows a link or goes back, unless that unmounts the component. */
+function useLeave(onLeave: (() => void) | undefined): void {
+  const visit = visitedUrl.value;
+  const [opened] = useState({ visit, hash: location.hash }); // the hash changes before the router learns of it
+  useEffect(() => {
+    if (visit !== opened.visit && visit.hash !== opened.hash) onLeave?.();
+  }, [visit]);
+}
+
+/**
+ * Renders a modal dialog that is open while mounted. The browser traps focus in it. It ends with a Close button, unless
+ * its content has a `Form` or `DialogActions`.
+ */
 export function Dialog({ title, onClose, children, wide = false }: Props) {
   const element = useRef<HTMLDialogElement>(null);
   const heading = useId();
+  const [hasActions, setHasActions] = useState(false);
+  useLeave(onClose);
   useEffect(() => {
     const dialog = element.current;
     const previousFocus = document.activeElement;
@@ -25,8 +45,9 @@ export function Dialog({ title, onClose, children, wide = false }: Props) {
     };
   }, []);
   // The backdrop and the scrollbar both target the dialog itself. Pressing them must not discard a form's input.
-  const closeFromBackdrop = ({ target }: MouseEvent): void => {
-    if (target === element.current && !element.current?.querySelector("form")) onClose?.();
+  const closeFromBackdrop = (event: MouseEvent): void => {
+    if (isRepeatedClick(event)) return; // its first half opened the dialog
+    if (event.target === element.current && !element.current?.querySelector("form")) onClose?.();
   };
   // Browsers close a dialog on a second Escape, even if the page cancels that.
   const reopen = (): void => {
@@ -47,7 +68,12 @@ export function Dialog({ title, onClose, children, wide = false }: Props) {
     >
       <div class="dialog-body">
         <h2 id={heading}>{title}</h2>
-        {children}
+        <HasActionsContext.Provider value={setHasActions}>{children}</HasActionsContext.Provider>
+        {onClose && !hasActions && (
+          <div class="actions end">
+            <button onClick={onClose}>Close</button>
+          </div>
+        )}
       </div>
     </dialog>
   );
@@ -59,14 +85,18 @@ interface Confirmation {
   action: string; // label of the confirm button, naming the action
   danger?: boolean;
   harms?: readonly string[]; // these need consent before the action can be confirmed
+  nameToType?: string | undefined; // the user must type it, as for the removal of something that is in use
 }
 
 type PendingConfirmation = Confirmation & { respond: (confirmed: boolean) => void };
 
 const pendingConfirmation = signal<PendingConfirmation | null>(null);
 
+onAccessLost(() => pendingConfirmation.peek()?.respond(false));
+
 /** Asks the user to confirm an irreversible action: `if (await askConfirmation({...})) …`. */
 export function askConfirmation(confirmation: Confirmation): Promise<boolean> {
+  pendingConfirmation.peek()?.respond(false);
   return new Promise((resolve) => {
     pendingConfirmation.value = {
       ...confirmation,
@@ -81,25 +111,24 @@ export function askConfirmation(confirmation: Confirmation): Promise<boolean> {
 /** Renders the confirmation dialog for `askConfirmation`. The frame mounts it once. */
 export function ConfirmationDialog() {
   const confirmation = pendingConfirmation.value;
-  return confirmation && <OpenConfirmation confirmation={confirmation} />;
+  return confirmation && <OpenConfirmation key={confirmation.title} confirmation={confirmation} />;
 }
 
 function OpenConfirmation({ confirmation }: { confirmation: PendingConfirmation }) {
-  const consent = useConsent(confirmation.harms ?? []);
+  const { title, text, action, danger = false, harms = [], nameToType = "", respond } = confirmation;
+  const [typedName, setTypedName] = useState("");
+  const consent = useConsent(harms, { isGivenInAdvance: Boolean(nameToType) }); // the name replaces the checkbox
+  const canSubmit = consent.isGiven && typedName.trim() === nameToType;
+  const cancel = (): void => respond(false);
   return (
-    <Dialog title={confirmation.title} onClose={() => confirmation.respond(false)}>
-      <div class="text">{confirmation.text}</div>
-      <ConsentNotice consent={consent} />
-      <div class="actions end">
-        <button onClick={() => confirmation.respond(false)}>Cancel</button>
-        <button
-          class={confirmation.danger ? "danger" : "primary"}
-          disabled={!consent.isGiven}
-          onClick={() => confirmation.respond(true)}
-        >
-          {confirmation.action}
-        </button>
-      </div>
+    <Dialog title={title} onClose={cancel}>
+      <Form action={action} danger={danger} canSubmit={canSubmit} submit={async () => respond(true)} onCancel={cancel}>
+        <div class="text">{text}</div>
+        <ConsentNotice consent={consent} />
+        {nameToType && (
+          <TextField name="Name" label={`Type ${nameToType} to confirm`} value={typedName} onInput={setTypedName} />
+        )}
+      </Form>
     </Dialog>
   );
 }

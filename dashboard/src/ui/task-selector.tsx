@@ -1,5 +1,5 @@
 import { useMemo } from "preact/hooks";
-import { nodes, services, tasksByService } from "../live";
+import { isTaskRunning, nodes, services, tasksByService } from "../live";
 import type { Service, Task } from "../state";
 
 const collator = new Intl.Collator(undefined, { numeric: true });
@@ -78,7 +78,7 @@ function groupByStack(members: Iterable<Service>): [string, Service[]][] {
 /** Returns running tasks first, then sorts by slot and newest first. The selected task is always included. */
 function selectableTasks(service: string, selected: string, runningOnly: boolean): Task[] {
   const candidates = (tasksByService.value.get(service) ?? []).filter(
-    (task) => task.container && (!runningOnly || task.state === "running"),
+    (task) => task.container && (!runningOnly || isTaskRunning(task)),
   );
   const rank = (task: Task): number => Number(task.state !== "running");
   candidates.sort((a, b) => rank(a) - rank(b) || a.slot - b.slot || b.since - a.since);

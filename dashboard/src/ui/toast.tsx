@@ -1,4 +1,6 @@
 import { signal } from "@preact/signals";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { nameFields } from "./flags";
 import { Icon } from "./icon";
 import { Status } from "./status";
 
@@ -15,10 +17,10 @@ const remove = (id: number): void => {
   toasts.value = toasts.value.filter((toast) => toast.id !== id);
 };
 
-/** Shows a toast. Error toasts stay until they are dismissed. */
+/** Shows a toast. An error toast stays until the user dismisses it or leaves the page. */
 export function toast(text: string, failed = false): void {
   const id = ++lastId;
-  toasts.value = [...toasts.value.slice(-3), { id, text, failed }];
+  toasts.value = [...toasts.value.slice(-3), { id, text: failed ? nameFields(text) : text, failed }];
   if (!failed) setTimeout(() => remove(id), 5000);
 }
 
@@ -49,10 +51,10 @@ const operations = signal<ReadonlyMap<string, string>>(new Map());
  * Like `runWithToast`, for an operation of several requests. Shows its progress on every page, refuses to run it twice
  * concurrently, and has the browser ask before the tab closes.
  */
-export async function runWithProgress(
+export async function runWithProgress<T>(
   title: string,
-  action: (report: ReportProgress) => Promise<void>,
-  successMessage: string,
+  action: (report: ReportProgress) => Promise<T>,
+  successMessage: string | ((result: T) => string),
 ): Promise<void> {
   if (operations.value.has(title)) return toast(`Already in progress: ${title}`, true);
 
@@ -68,9 +70,24 @@ export async function runWithProgress(
   operations.value = new Map([...operations.value].filter(([other]) => other !== title));
 }
 
+function removeErrors(): void {
+  toasts.value = toasts.value.filter(({ failed }) => !failed);
+}
+
 export function Toasts() {
+  const element = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    addEventListener("hashchange", removeErrors);
+    return () => removeEventListener("hashchange", removeErrors);
+  }, []);
+  // Errors stay, so the page gets enough space at its end to scroll its last buttons above them.
+  useLayoutEffect(() => {
+    const hasErrors = toasts.value.some(({ failed }) => failed);
+    const height = hasErrors ? (element.current?.offsetHeight ?? 0) : 0;
+    document.documentElement.style.setProperty("--error-toasts-height", `${height}px`);
+  });
   return (
-    <div class="toasts" role="status" aria-live="polite">
+    <div ref={element} class="toasts" role="status" aria-live="polite">
       {[...operations.value].map(([title, progress]) => (
         <div key={title} class="toast">
           <Status tone="busy" />

@@ -21,7 +21,9 @@ interface Props {
 /** Charts the usage of each service or node over the last `days` days, highest peak first. */
 export function HistoryCharts({ kind, metric, days }: Props) {
   const since = useMemo(() => Math.floor(Date.now() / 1000) - days * 86400, [days]);
-  const [history, error] = useFetch<UsageHistory>(`/shoal/v1/cluster/usage/history?since=${since}`);
+  const [history, error] = useFetch<UsageHistory>(`/shoal/v1/cluster/usage/history?since=${since}`, {
+    isSnapshot: true,
+  });
   if (error) return <EmptyState title="Failed to load usage history">{error}</EmptyState>;
   if (!history) return null;
   const matching = history[kind].filter(({ Name, Points }) => Points.length && matchesSearch(searchText(), Name));

@@ -1,6 +1,7 @@
 /** The usage stream, which stays open while a component uses it and for one minute afterward. */
 import { signal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
+import { onAccessLost } from "../access";
 import { streamJson } from "../api";
 import { UsageBuffer, type UsageLine } from "./buffer";
 
@@ -9,11 +10,21 @@ const RECONNECT_DELAY_MS = 5000; // ms; reconnect delay
 
 /** Incremented for each sample added to `usage`. Read it in a component to rerender on updates. */
 export const usageTick = signal(0);
-export const usage = new UsageBuffer();
+export let usage = new UsageBuffer();
 
 let subscribers = 0;
 let controller: AbortController | undefined;
 let closeTimer: ReturnType<typeof setTimeout> | undefined;
+
+function closeStream(): void {
+  controller?.abort();
+  controller = undefined;
+}
+
+onAccessLost(() => {
+  closeStream();
+  usage = new UsageBuffer();
+});
 
 async function streamUsage(stop: AbortSignal): Promise<void> {
   while (!stop.aborted) {
@@ -37,10 +48,7 @@ export function useUsage(): UsageBuffer {
     if (!controller) void streamUsage((controller = new AbortController()).signal);
     return () => {
       if (--subscribers) return;
-      closeTimer = setTimeout(() => {
-        controller?.abort();
-        controller = undefined;
-      }, LINGER_MS);
+      closeTimer = setTimeout(closeStream, LINGER_MS);
     };
   }, []);
   void usageTick.value;

@@ -9,6 +9,8 @@ const ROLE_HINTS: Record<string, string> = {
 };
 const ROLE_OPTIONS = Object.keys(ROLE_HINTS).map((role) => [role, role] as const);
 
+export const ACCESS_FLAGS = { "--role": "Role", "--stack": "Stacks", "--web": "Domains" };
+
 const splitList = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 
 /** The text of the fields that give a user access. */

@@ -5,7 +5,7 @@ import { Dialog } from "../ui/dialog";
 import { TextField } from "../ui/field";
 import { Form } from "../ui/form";
 import { shellCommand } from "../ui/shell";
-import { AccessFields, type AccessInput, repeatFlag, toUserSpec } from "./access-fields";
+import { ACCESS_FLAGS, AccessFields, type AccessInput, repeatFlag, toUserSpec } from "./access-fields";
 import { type IssuedToken, USERS_PATH, type UserSpec } from "./requests";
 
 function createCommand({ Name, Role, Stacks, Web }: UserSpec): string {
@@ -28,7 +28,7 @@ export function AddUserDialog({ onCreated, onClose }: Props) {
   };
   return (
     <Dialog title="Add user" onClose={onClose}>
-      <Form action="Create user" submit={submit} onCancel={onClose}>
+      <Form flags={ACCESS_FLAGS} action="Create user" submit={submit} onCancel={onClose}>
         <TextField name="Name" label="Name" value={name} onInput={setName} />
         <AccessFields value={access} onInput={setAccess} />
         <EquivalentCommand lines={[createCommand(user)]} />

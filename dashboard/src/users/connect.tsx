@@ -61,9 +61,6 @@ export function ConnectDialog({ user, onClose }: { user: UserSpec; onClose: () =
     <Dialog title={`Connect as ${user.Name}`} onClose={onClose} wide>
       <ConnectInstructions user={user} />
       <p class="hint">If the token is lost, use “Replace token”.</p>
-      <div class="actions end">
-        <button onClick={onClose}>Close</button>
-      </div>
     </Dialog>
   );
 }

@@ -1,13 +1,15 @@
 import { useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { session } from "../session";
+import { ConsentNotice, useConsent } from "../ui/consent";
 import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { Notice } from "../ui/notice";
 import { shellCommand } from "../ui/shell";
 import { toast } from "../ui/toast";
-import { AccessFields, type AccessInput, repeatFlag, toUserSpec } from "./access-fields";
+import { ACCESS_FLAGS, AccessFields, type AccessInput, repeatFlag, toUserSpec } from "./access-fields";
+import { useLastAdminHarms } from "./last-admin";
 import { USERS_PATH, type User, type UserSpec } from "./requests";
 
 type UserUpdate = Partial<Omit<UserSpec, "Name">>;
@@ -22,11 +24,11 @@ function findChanges(before: UserSpec, after: UserSpec): UserUpdate {
   return changes;
 }
 
-function updateCommand(name: string, { Role, Stacks = [], Web }: UserUpdate): string {
+function updateCommand(name: string, { Role, Stacks = [], Web }: UserUpdate, isForced: boolean): string {
   const role = Role ? ["--role", Role] : [];
   const domains = Web?.length === 0 ? [""] : (Web ?? []);
   const grants = [...repeatFlag("--stack", Stacks), ...repeatFlag("--web", domains)];
-  return shellCommand(["shoal", "user", "update", name, ...role, ...grants]);
+  return shellCommand(["shoal", "user", "update", name, ...role, ...grants, ...(isForced ? ["--yes"] : [])]);
 }
 
 export function EditUserDialog({ user, onClose }: { user: User; onClose: () => void }) {
@@ -37,15 +39,23 @@ export function EditUserDialog({ user, onClose }: { user: User; onClose: () => v
   const hasChanges = Object.keys(changes).length > 0;
   const changesOwnRole = session.value?.user?.name === name && changes.Role !== undefined;
   const lostStacks = edited.Role === "admin" ? [] : Stacks.filter((stack) => !edited.Stacks.includes(stack));
+  const lastAdminHarms = useLastAdminHarms(user);
+  const consent = useConsent(changes.Role ? lastAdminHarms : []);
+  const isForced = consent.harms.length > 0;
   const submit = async (): Promise<void> => {
-    await sendJson("POST", `${USERS_PATH}/${encodeURIComponent(user.ID)}/update`, changes);
+    await sendJson("POST", `${USERS_PATH}/${encodeURIComponent(user.ID)}/update${isForced ? "?force=1" : ""}`, changes);
     toast(`Updated ${name}.`);
     onClose();
-    if (changesOwnRole) location.reload();
   };
   return (
     <Dialog title={`Edit ${name}`} onClose={onClose}>
-      <Form action="Save" canSubmit={hasChanges} submit={submit} onCancel={onClose}>
+      <Form
+        flags={ACCESS_FLAGS}
+        action="Save"
+        canSubmit={hasChanges && consent.isGiven}
+        submit={submit}
+        onCancel={onClose}
+      >
         {user.Issuer && <p>The user's groups at {user.Issuer} decide the role and the stacks.</p>}
         <AccessFields value={access} onInput={setAccess} onlyDomains={Boolean(user.Issuer)} />
         {(changes.Role || changes.Stacks) && <p class="hint">The user's open logs and terminals are closed.</p>}
@@ -56,7 +66,8 @@ export function EditUserDialog({ user, onClose }: { user: User; onClose: () => v
           </Notice>
         )}
         {changesOwnRole && <Notice tone="warn">You are signed in as {name}, and will lose access to this page.</Notice>}
-        {hasChanges && <EquivalentCommand lines={[updateCommand(name, changes)]} />}
+        <ConsentNotice consent={consent} />
+        {hasChanges && <EquivalentCommand lines={[updateCommand(name, changes, isForced)]} />}
       </Form>
     </Dialog>
   );

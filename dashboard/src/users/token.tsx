@@ -1,5 +1,5 @@
-import { effect, signal } from "@preact/signals";
-import { session } from "../session";
+import { signal } from "@preact/signals";
+import { onAccessLost } from "../access";
 import { CopyableText } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { ConnectInstructions } from "./connect";
@@ -15,8 +15,8 @@ function discardToken(): void {
   unsavedToken.value = null;
 }
 
-effect(() => {
-  if (!session.value && !unsavedToken.value?.isOwn) discardToken();
+onAccessLost(() => {
+  if (!unsavedToken.value?.isOwn) discardToken();
 });
 
 addEventListener("beforeunload", (event) => {

@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { ApiError, sendJson } from "../api";
+import { planRequest } from "../deploy/review";
 import type { Plan } from "../deploy/steps";
 import { rebuildFromGit } from "../stacks/commit-actions";
 import { LOCAL_AUTHOR } from "../stacks/history";
@@ -19,9 +20,9 @@ interface Props {
 /** Applies the stored variables. If that needs the project's files, a followed stack gets them from its repository. */
 export function ApplyVariablesDialog({ stack, isFollowed, onClose }: Props) {
   const [refusal, setRefusal] = useState("");
-  const send = async (isDryRun: boolean): Promise<Plan> => {
+  const send = async (query: string): Promise<Plan> => {
     try {
-      return await sendJson("POST", `${variablesPath(stack)}/apply?dry-run=${isDryRun}`, { By: LOCAL_AUTHOR });
+      return await sendJson("POST", `${variablesPath(stack)}/apply?${query}`, { By: LOCAL_AUTHOR });
     } catch (error) {
       if (error instanceof ApiError && error.code === "checkout_required") setRefusal(error.message);
       throw error;
@@ -50,7 +51,13 @@ export function ApplyVariablesDialog({ stack, isFollowed, onClose }: Props) {
     );
   }
   return (
-    <PlanDialog title={title} action="Apply" successMessage={`Updating ${stack}.`} send={send} onClose={onClose}>
+    <PlanDialog
+      title={title}
+      action="Apply"
+      successMessage={`Updating ${stack}.`}
+      planner={() => planRequest(send)}
+      onClose={onClose}
+    >
       <EquivalentCommand lines={[shellCommand(["shoal", "env", "apply", "-p", stack])]} />
     </PlanDialog>
   );

@@ -41,7 +41,7 @@ export async function readUpload({ text, file, standsInFor, isRaw }: EnvSource):
 }
 
 export async function sendUpload(stack: string, upload: EnvUpload, isDryRun: boolean): Promise<EnvImportResult> {
-  const path = `${variablesPath(stack)}/import?dry-run=${isDryRun}`;
+  const path = `${variablesPath(stack)}/import?dry-run=${isDryRun}&unique=1`;
   return sendJson<EnvImportResult>("POST", path, { ...upload, By: LOCAL_AUTHOR });
 }
 

@@ -4,6 +4,7 @@ import { Checkbox } from "../ui/checkbox";
 import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { TextField } from "../ui/field";
+import { nameFields } from "../ui/flags";
 import { Form } from "../ui/form";
 import { toast } from "../ui/toast";
 import {
@@ -16,6 +17,8 @@ import {
 } from "./env-import";
 import { EnvSourceFields } from "./env-source-fields";
 import "./variables.css";
+
+const FLAGS = { "--as": "Stands in for" };
 
 interface Props {
   stack: string;
@@ -50,6 +53,7 @@ export function ImportEnvDialog({ stack, onSaved, onClose }: Props) {
   return (
     <Dialog title="Import an env file" onClose={onClose}>
       <Form
+        flags={FLAGS}
         action={preview ? "Save" : "Preview"}
         canSubmit={Boolean(source.file || source.text.trim())}
         submit={() => (preview ? save(preview.upload) : loadPreview())}
@@ -59,8 +63,8 @@ export function ImportEnvDialog({ stack, onSaved, onClose }: Props) {
         <EnvSourceFields name="Content" source={source} onChange={edit} />
         <TextField
           name="As"
-          label="Stands in for (--as)"
-          hint="Optional: the project's env file that this one replaces, such as .env. An upload is matched by its name."
+          label={FLAGS["--as"]}
+          hint="The project's env file that this one replaces, such as app.env. An upload is matched by its name."
           value={source.standsInFor}
           onInput={(standsInFor) => edit({ standsInFor })}
         />
@@ -89,7 +93,7 @@ function Changes({ result }: { result: EnvImportResult }) {
       <Names title="Changed" names={result.Changed} />
       <Names title="Unchanged" names={result.Unchanged} />
       {result.Notes.map((note) => (
-        <p key={note}>{note}</p>
+        <p key={note}>{nameFields(note, FLAGS)}</p>
       ))}
       <p class="hint">Other stored variables are kept. Saving restarts no service.</p>
     </section>

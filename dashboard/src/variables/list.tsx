@@ -1,7 +1,8 @@
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { canManage } from "../session";
 import { ApprovalWarning } from "../stacks/approval-warning";
 import type { Stack } from "../state";
+import { ActionButton } from "../ui/action-button";
 import { useFetch } from "../ui/data-hooks";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
@@ -28,9 +29,9 @@ function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemPr
   const label = variableKey(variable);
   const [value, setValue] = useState<string | null>(null);
   const toggleLabel = value === null ? "Show" : "Hide";
-  const toggle = (): void => {
+  const toggle = async (): Promise<void> => {
     if (value !== null) return setValue(null);
-    fetchValues(stack).then(
+    await fetchValues(stack).then(
       (values) => setValue(values[label] ?? null),
       (error: Error) => toast(error.message, true),
     );
@@ -62,16 +63,16 @@ function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemPr
       </div>
       {canManage(stack) && (
         <span class="actions">
-          <button class="small" aria-label={`${toggleLabel} ${label}`} onClick={toggle}>
+          <ActionButton class="small" aria-label={`${toggleLabel} ${label}`} onClick={toggle}>
             {toggleLabel}
-          </button>
+          </ActionButton>
           <button class="small" aria-label={`Change ${label}`} onClick={onEdit}>
             Change
           </button>
           {!variable.InheritedFrom && (
-            <button class="small destructive" aria-label={`Remove ${label}`} onClick={() => void remove()}>
+            <ActionButton class="small destructive" aria-label={`Remove ${label}`} onClick={remove}>
               Remove
-            </button>
+            </ActionButton>
           )}
         </span>
       )}
@@ -80,23 +81,16 @@ function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemPr
 }
 
 /** Lists and edits a stack's stored variables. */
-export function StackVariables({
-  stack: { name, revision, status },
-  isFollowed,
-}: {
-  stack: Stack;
-  isFollowed: boolean;
-}) {
+export function StackVariables({ stack: { name, revision }, isFollowed }: { stack: Stack; isFollowed: boolean }) {
   const [variables, error, reload] = useFetch<Variable[]>(variablesPath(name));
   const [edited, setEdited] = useState<string | null>(null);
   const [isApplying, setIsApplying] = useState(false);
   const [isImporting, setIsImporting] = useState(false);
-  useEffect(() => void (variables && reload()), [revision, status]); // a rollback restores values
 
-  if (error) return <EmptyState title="Failed to load variables">{error}</EmptyState>;
-  if (!variables) return <Loading />;
+  if (!variables) return error ? <EmptyState title="Failed to load variables">{error}</EmptyState> : <Loading />;
   return (
     <section>
+      {error && <p class="error-text">{error}</p>}
       <div class="stacks-tools">
         <p class="hint">Changes take effect when you apply them, or with the next deploy.</p>
         {canManage(name) && (

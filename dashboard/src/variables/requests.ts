@@ -1,8 +1,9 @@
-import { useEffect, useState } from "preact/hooks";
-import { getJson, sendJson } from "../api";
+import { useRef } from "preact/hooks";
+import { getJson, isRejection, sendJson } from "../api";
 import { stacks } from "../live";
 import { canManage } from "../session";
 import { LOCAL_AUTHOR, stackPath } from "../stacks/history";
+import { useLoader } from "../ui/data-hooks";
 
 export interface Variable {
   Name: string;
@@ -34,20 +35,31 @@ export async function fetchValues(stack: string): Promise<Record<string, string>
 export const updateVariables = (stack: string, update: { Set?: Record<string, string>; Unset?: string[] }) =>
   sendJson("POST", variablesPath(stack), { ...update, By: LOCAL_AUTHOR });
 
+/** Fails if the stack has a variable of that name. */
+export const createVariable = (stack: string, name: string, value: string): Promise<void> =>
+  sendJson("POST", `${variablesPath(stack)}?create=1`, { Set: { [name]: value }, By: LOCAL_AUTHOR });
+
+/** Fails if the stack is deployed. */
+export const removeUndeployedVariables = (stack: string, keys: string[]): Promise<void> =>
+  sendJson("POST", `${variablesPath(stack)}?undeployed=1`, { Unset: keys, By: LOCAL_AUTHOR });
+
+const NO_VALUES: string[] = [];
+
+/** A stack that does not exist yet has no values. After any other failure, the page must not show unmasked text. */
+function ignoreRejection(error: unknown): Record<string, string> {
+  if (isRejection(error)) return {};
+  throw error;
+}
+
 /** Returns the stored values that a page has to mask, or null until they are loaded. */
 export function useStoredValues(stack: string): string[] | null {
   const isReadable = stack !== "" && canManage(stack);
-  const [values, setValues] = useState<string[] | null>(isReadable ? null : []);
-  useEffect(() => {
-    if (!isReadable) return;
-    let isCurrent = true;
-    // Earlier values stay masked, because the page may still show the previous revision.
-    const add = (added: string[]) => isCurrent && setValues((known) => [...new Set([...(known ?? []), ...added])]);
-    fetchValues(stack).then(
-      (fetched) => add(Object.values(fetched)),
-      () => add([]),
-    );
-    return () => void (isCurrent = false);
-  }, [stack, stacks.value.get(stack)?.revision]);
-  return values;
+  const known = useRef(new Set<string>()); // earlier values stay masked, because the page may still show their revision
+  const load = async (): Promise<string[]> => {
+    for (const value of Object.values(await fetchValues(stack).catch(ignoreRejection))) known.current.add(value);
+    return [...known.current];
+  };
+  const key = `${stack} ${stacks.value.get(stack)?.revision}`;
+  const [values] = useLoader(isReadable ? key : null, load, { isSnapshot: true }); // each read is audited
+  return isReadable ? values : NO_VALUES;
 }

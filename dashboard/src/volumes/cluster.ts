@@ -1,4 +1,4 @@
-/** API types and pure status helpers for the volumes of all nodes, as the managers report them. */
+/** API types and pure status helpers for the volumes of all nodes, as the server reports them. */
 import type { Finding } from "../findings/finding";
 import { type Health, applyFindings } from "../health";
 import { formatCount } from "../ui/units";
@@ -7,7 +7,11 @@ export interface Replica {
   Node: string;
   State: string; // state of the node
   Taken: string | null; // null while the first snapshot is being replicated
+  Outdated?: boolean; // it does not count, as on a drained node
 }
+
+export const countReplicas = (replicas: readonly Replica[]): number =>
+  replicas.filter(({ Taken, Outdated }) => Taken && !Outdated).length;
 
 /** Writes that the volume continued without. The managers report a loss until a user acknowledges it. */
 export interface Loss {
@@ -22,14 +26,29 @@ export interface ComposeEntry {
   Keys: string[];
 }
 
-/** The fields after `Services` are present only for cluster-managed volumes, which have a primary (`Home`). */
+/** A container on any node. A standalone one has no `Service`. One that the user cannot see has only its `Node`. */
+export interface MountingContainer {
+  ID: string;
+  Name: string;
+  Node: string;
+  ServiceID: string;
+  Service: string;
+}
+
+/** The fields from `HomeID` on, except `Size` and `BackedUp`, are present only for cluster-managed volumes, which have a primary (`Home`). */
 export interface Volume {
   Name: string;
   Home: string; // name of the primary node
-  Nodes: { Name: string; State: string }[];
+  Nodes: { ID: string; Name: string; State: string }[];
   BackupEntry?: ComposeEntry | null; // null if it cannot have a backup schedule
   Services: string[];
-  AsideOf?: string; // the volume whose earlier data this is; set by `mergeVolumes`
+  Containers?: MountingContainer[];
+  Anonymous?: boolean;
+  Removing?: string[]; // the nodes on which a removal is pending
+  MeasuredAt?: string | null; // the time of `Size`, unless that is the managers' last record
+  BackupNodes?: string[]; // IDs of the nodes on which this server can back it up
+  SetAsideAt?: string | null;
+  AsideOf?: string; // the volume whose earlier data this is; set by `markSetAside`
   HomeID?: string; // node names are not unique
   HomeState?: string; // unlike `Nodes`, it does not lag behind a move
   Size?: number;
@@ -46,20 +65,10 @@ export interface Volume {
   Target?: string; // target of its backup plan
 }
 
-/** Returns the entry for a volume that only this node knows about so far. */
-export const localVolume = (Name: string, node: string): Volume => ({
-  Name,
-  Home: "",
-  Nodes: [{ Name: node, State: "ready" }],
-  Services: [],
-});
-
-/** Returns the cluster's volumes plus the local volumes that the managers do not know about. */
-export function mergeVolumes(cluster: readonly Volume[], localNames: readonly string[], node: string): Volume[] {
-  const known = new Set(cluster.map(({ Name }) => Name));
-  const local = localNames.filter((name) => !known.has(name)).map((name) => localVolume(name, node));
-  const origins = new Map(cluster.flatMap(({ Name, Aside = [] }) => Aside.map((aside) => [aside.Name, Name] as const)));
-  return [...cluster, ...local].map((volume) =>
+/** Sets `AsideOf` on the volumes that hold another's earlier data. */
+export function markSetAside(volumes: readonly Volume[]): Volume[] {
+  const origins = new Map(volumes.flatMap(({ Name, Aside = [] }) => Aside.map((aside) => [aside.Name, Name] as const)));
+  return volumes.map((volume) =>
     origins.has(volume.Name) ? { ...volume, AsideOf: origins.get(volume.Name)! } : volume,
   );
 }
@@ -76,11 +85,22 @@ export function volumeHealth(volume: Volume, findings: readonly Finding[]): Heal
   return applyFindings(describeVolumeState(volume), findings);
 }
 
+function describePendingRemoval({ Removing = [], Containers = [] }: Volume): string {
+  const container = Containers[0];
+  if (container)
+    return `its data will be deleted once ${container.Name || "a container"} on ${container.Node} is removed`;
+  return `its data will be deleted from ${Removing.join(", ")}, unless a standalone container there mounts it`;
+}
+
 /** Labels the volume's state. The most important condition takes precedence. */
 function describeVolumeState(volume: Volume): Health {
   const { Home, Wanted = 0, Copies = [], AsideOf, Moving, Closed, Note, Trouble } = volume;
   const state = volume.HomeState;
-  const readyReplicas = Copies.filter(({ Taken }) => Taken).length;
+  const readyReplicas = countReplicas(Copies);
+  if (volume.Removing?.length)
+    return { tone: "busy", label: "removal pending", reason: describePendingRemoval(volume) };
+  if (!Home && volume.Nodes.length && volume.Nodes.every(({ State }) => State !== "ready"))
+    return { tone: "off", label: "unavailable", reason: `node ${volume.Nodes[0]!.Name} is ${volume.Nodes[0]!.State}` };
   if (state && state !== "ready")
     return { tone: "off", label: "unavailable", reason: `primary node ${Home} is ${state}` };
   if (volume.RevertTo) return { tone: "busy", label: "reverting", reason: `switching to ${volume.RevertTo}` };

@@ -4,57 +4,61 @@ import { findingsOf } from "../findings/store";
 import { sendJson } from "../api";
 import { BackupList } from "../backups/list";
 import { navigate, pageUrl } from "../router";
-import { canCall, session } from "../session";
+import { canCall } from "../session";
+import { ActionButton } from "../ui/action-button";
 import { askConfirmation } from "../ui/dialog";
 import { PropertyList } from "../ui/property-list";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { Table } from "../ui/table";
-import { RelativeTime } from "../ui/time";
+import { AbsoluteTime, RelativeTime, formatAge } from "../ui/time";
 import { runWithToast } from "../ui/toast";
-import { formatBytes } from "../ui/units";
+import { Notice } from "../ui/notice";
+import { type NodeFailure, UnreachableNodes } from "../ui/unreachable-nodes";
+import { isNarrow } from "../ui/viewport";
 import { type Consumer, ConsumerList } from "../ui/consumer-list";
-import { type Replica, type Volume, volumeHealth, toUnixSeconds } from "./cluster";
-import { BackupDialog, MoveVolumeDialog } from "./dialogs";
+import { type Replica, type Volume, volumeHealth, toUnixSeconds, countReplicas } from "./cluster";
+import { BackupDialog } from "./backup-dialog";
+import { findSilentNodes } from "./consumers";
+import { MoveVolumeDialog } from "./dialogs";
+import { removeVolume } from "./removal";
+import { VolumeSize, formatVolumeSize } from "./size";
 import { ScheduleBackupsButton } from "./schedule-dialog";
 import { VOLUMES_PATH } from "./use-volumes";
 
 interface Props {
   volume: Volume;
+  /** All volumes, including those that hold this one's previous data. */
+  volumes: readonly Volume[];
+  unreachable: readonly NodeFailure[];
   consumers: readonly Consumer[] | null;
   reload: () => Promise<void>;
 }
 
-/** Removes a volume from all nodes. A volume that exists only on this node is removed directly. */
-async function remove({ Name, Home, Nodes }: Volume): Promise<boolean> {
-  const isLocalOnly = !Home && Nodes.length === 1 && Nodes[0]?.Name === session.value?.server;
-  const text = `All data in the volume will be deleted${isLocalOnly ? "" : " from all nodes, including replicas"}. Backups are kept.`;
-  if (!(await askConfirmation({ title: `Remove volume ${Name}?`, text, action: "Remove", danger: true }))) return false;
-  const path = isLocalOnly ? "/volumes" : VOLUMES_PATH;
-  return runWithToast(() => sendJson("DELETE", `${path}/${encodeURIComponent(Name)}`), `Removed ${Name}.`);
+function describeRemovalDelays(silentNodes: readonly NodeFailure[]): string[] {
+  return silentNodes.map(
+    ({ Node }) =>
+      `The removal stays pending until node ${Node} responds. That node keeps the volume if a standalone container mounts it.`,
+  );
 }
 
-export function VolumeDetail({ volume, consumers, reload }: Props) {
+/** Explains why a volume on another node has no Back up button, or returns "". */
+function describeBackupLimit({ Name, Home, Nodes, BackupNodes = [] }: Volume, isSilent: boolean): string {
+  const node = Home || Nodes[0]?.Name;
+  if (BackupNodes.length || isSilent || !Nodes.length) return "";
+  return `No service uses this volume, so only ${node} itself can back it up. Run \`shoal volume backup ${Name} --to REPOSITORY\` there.`;
+}
+
+export function VolumeDetail({ volume, volumes, unreachable, consumers, reload }: Props) {
   const [open, setOpen] = useState<"move" | "backup" | "">("");
-  const [backupListKey, setBackupListKey] = useState(0); // a new key reloads the list
   const health = volumeHealth(volume, findingsOf("volume", volume.Name));
-  const {
-    Name,
-    Home,
-    HomeID,
-    Nodes,
-    Size,
-    Wanted,
-    Copies = [],
-    BackedUp,
-    Target,
-    Moving,
-    Closed,
-    Losses = [],
-  } = volume;
+  const { Name, Home, HomeID, Nodes, Wanted, Copies = [], BackedUp, Target, Moving, Closed, Losses = [] } = volume;
   const isPrimaryReady = volume.HomeState === "ready";
+  const silentNodes = findSilentNodes(volume, unreachable);
+  const canBackUp = canCall("POST /shoal/v1/volumes/backup");
+  const backupLimit = describeBackupLimit(volume, silentNodes.length > 0);
+  const isInUse = Boolean(volume.Services.length) || consumers?.some(({ isIdle }) => !isIdle);
   const close = (): void => {
-    if (open === "backup") setBackupListKey((key) => key + 1);
     setOpen("");
     void reload();
   };
@@ -69,7 +73,14 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
       `Acknowledged the loss in ${Name}.`,
     );
   const removeAll = async (): Promise<void> => {
-    if (await remove(volume)) navigate(pageUrl("volumes"));
+    const loss = "All data in the volume will be deleted from all nodes, including replicas. Backups are kept.";
+    const delays = [
+      ...(consumers ?? []).flatMap(({ warning }) => warning ?? []),
+      ...describeRemovalDelays(silentNodes),
+    ];
+    const outcome = await removeVolume(Name, loss, delays);
+    await reload();
+    if (outcome === "removed") navigate(pageUrl("volumes"));
   };
   return (
     <>
@@ -79,46 +90,59 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
         note={<Status tone={health.tone}>{health.label}</Status>}
       >
         {Losses.length > 0 && canCall(`POST ${VOLUMES_PATH}/{name}/ack`) && (
-          <button onClick={() => void acknowledge().then(reload)}>Acknowledge loss</button>
+          <ActionButton onClick={() => acknowledge().then(reload)}>Acknowledge loss</ActionButton>
         )}
         {isPrimaryReady && canCall(`POST ${VOLUMES_PATH}/{name}/move`) && (
-          <button onClick={() => (Moving ? void cancelMove().then(reload) : setOpen("move"))}>
+          <ActionButton onClick={async () => (Moving ? cancelMove().then(reload) : setOpen("move"))}>
             {Moving ? "Cancel move" : "Move"}
-          </button>
+          </ActionButton>
         )}
-        {canCall("POST /shoal/v1/volumes/backup") && <button onClick={() => setOpen("backup")}>Back up</button>}
+        {canBackUp && Boolean(volume.BackupNodes?.length) && <button onClick={() => setOpen("backup")}>Back up</button>}
         <ScheduleBackupsButton volumes={[volume]} />
-        {consumers?.every(({ isIdle }) => isIdle) && canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
-          <button class="destructive" onClick={() => void removeAll()}>
+        {!isInUse && !volume.Removing?.length && canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
+          <ActionButton class="destructive" onClick={removeAll}>
             Remove
-          </button>
+          </ActionButton>
         )}
       </PageHeader>
       <FindingNotices health={health} />
+      <UnreachableNodes nodes={silentNodes} consequence="The volume's use and size there are not known." />
+      {canBackUp && backupLimit && <Notice tone="off">{backupLimit}</Notice>}
       <PropertyList
         items={[
           ["Primary node", Home],
           ["Nodes", !Home && Nodes.map((node) => node.Name).join(", ")],
           ["Moving to", Moving && `${Moving}${Closed ? " (services stopped)" : ""}`],
-          ["Size", Size ? formatBytes(Size) : ""],
+          ["Size", formatVolumeSize(volume)],
+          ["Set aside", volume.SetAsideAt && <AbsoluteTime time={toUnixSeconds(volume.SetAsideAt)} />],
           ["Last backup", BackedUp ? <RelativeTime at={toUnixSeconds(BackedUp)} /> : Target ? "none yet" : ""],
           ["Backup target", Target],
           ["Used by", <ConsumerList consumers={consumers} />],
         ]}
       />
       {Boolean(Wanted || Copies.length) && <ReplicaTable replicas={Copies} desired={Wanted ?? 0} />}
-      <PreviousData volume={volume} reload={reload} />
-      {canCall("POST /shoal/v1/volumes/snapshots") && (
-        <BackupList key={backupListKey} volumes={[volume]} only={volume} onRestored={reload} />
-      )}
+      <PreviousData volume={volume} volumes={volumes} unreachable={unreachable} reload={reload} />
+      {canCall("POST /shoal/v1/volumes/snapshots") && <BackupList volumes={[volume]} only={Name} onRestored={reload} />}
       {open === "move" && <MoveVolumeDialog volume={volume} onClose={close} />}
-      {open === "backup" && <BackupDialog volume={volume} onClose={close} />}
+      {open === "backup" && (
+        <BackupDialog
+          volume={volume}
+          onBackedUp={() => void reload()}
+          onClose={() => setOpen((dialog) => (dialog === "backup" ? "" : dialog))}
+        />
+      )}
     </>
   );
 }
 
+function ReplicaStatus({ replica: { State, Taken, Outdated } }: { replica: Replica }) {
+  if (State !== "ready") return <Status tone="bad">{State}</Status>;
+  if (Outdated) return <Status tone="warn">outdated</Status>;
+  return Taken ? <Status tone="good">ready</Status> : <Status tone="busy">syncing</Status>;
+}
+
 function ReplicaTable({ replicas, desired }: { replicas: readonly Replica[]; desired: number }) {
-  const readyReplicas = replicas.filter(({ Taken }) => Taken).length;
+  const readyReplicas = countReplicas(replicas);
   return (
     <section>
       <div class="section-header">
@@ -130,15 +154,11 @@ function ReplicaTable({ replicas, desired }: { replicas: readonly Replica[]; des
           rows={replicas}
           rowKey={({ Node }) => Node}
           columns={[
-            { title: "Node", width: "40%", cell: ({ Node }) => Node },
+            { title: "Node", cell: ({ Node }) => Node },
             {
               title: "State",
-              cell: ({ State, Taken }) =>
-                State !== "ready" ? (
-                  <Status tone="bad">{State}</Status>
-                ) : (
-                  <Status tone={Taken ? "good" : "busy"}>{Taken ? "ready" : "syncing"}</Status>
-                ),
+              width: "112px",
+              cell: (replica) => <ReplicaStatus replica={replica} />,
             },
             {
               title: "Snapshot",
@@ -152,12 +172,22 @@ function ReplicaTable({ replicas, desired }: { replicas: readonly Replica[]; des
   );
 }
 
+/** Returns what the table has no column for. */
+function describePreviousData({ Removing, SetAsideAt }: Volume): string {
+  if (Removing?.length) return "removal pending";
+  return isNarrow.value && SetAsideAt ? `set aside ${formatAge(toUnixSeconds(SetAsideAt))}` : "";
+}
+
 /** Lists the data that restores and failovers set aside, which is never removed automatically. */
-function PreviousData({ volume: { Name: volumeName, Aside = [] }, reload }: Pick<Props, "volume" | "reload">) {
-  const discard = async (name: string, node: string): Promise<void> => {
-    const text = `This is the data that ${node} held before a restore or failover. It may contain writes that exist nowhere else.`;
-    if (!(await askConfirmation({ title: `Remove ${name}?`, text, action: "Remove", danger: true }))) return;
-    await runWithToast(() => sendJson("DELETE", `${VOLUMES_PATH}/${encodeURIComponent(name)}`), `Removed ${name}.`);
+function PreviousData({ volume, volumes, unreachable, reload }: Omit<Props, "consumers">) {
+  const { Name: volumeName } = volume;
+  const rows = (volume.Aside ?? []).flatMap((aside) => {
+    const data = volumes.find(({ Name }) => Name === aside.Name);
+    return data ? [{ ...aside, data }] : [];
+  });
+  const discard = async (data: Volume, node: string): Promise<void> => {
+    const loss = `This is the data that ${node} held before a restore or failover. It may contain writes that exist nowhere else.`;
+    await removeVolume(data.Name, loss, describeRemovalDelays(findSilentNodes(data, unreachable)));
     await reload();
   };
   const revert = async (To: string, Node: string): Promise<void> => {
@@ -167,7 +197,7 @@ function PreviousData({ volume: { Name: volumeName, Aside = [] }, reload }: Pick
     await runWithToast(() => sendJson("POST", path, { To, Node }), `Switching to ${To}.`);
     await reload();
   };
-  if (!Aside.length) return null;
+  if (!rows.length) return null;
   return (
     <section>
       <div class="section-header">
@@ -175,39 +205,55 @@ function PreviousData({ volume: { Name: volumeName, Aside = [] }, reload }: Pick
       </div>
       <Table
         label="Previous data"
-        rows={Aside}
+        rows={rows}
         rowKey={({ Name, Node }) => `${Name} ${Node}`}
         columns={[
-          { title: "Volume", cell: ({ Name }) => <a href={pageUrl("volumes", Name)}>{Name}</a> },
+          {
+            title: "Volume",
+            cell: ({ Name }) => <a href={pageUrl("volumes", Name)}>{Name}</a>,
+            reason: ({ data }) => describePreviousData(data),
+          },
+          {
+            title: "Set aside",
+            minViewport: "half",
+            cell: ({ data: { SetAsideAt } }) => (SetAsideAt ? <RelativeTime at={toUnixSeconds(SetAsideAt)} /> : "–"),
+          },
+          {
+            title: "Size",
+            width: "84px",
+            numeric: true,
+            minViewport: "half",
+            cell: ({ data }) => <VolumeSize volume={data} />,
+          },
           { title: "Node", minViewport: "half", cell: ({ Node }) => Node },
           {
             title: " ",
-            width: "88px",
+            width: "96px",
             numeric: true,
             cell: ({ Name, Node }) =>
               canCall(`POST ${VOLUMES_PATH}/{name}/revert`) && (
-                <button
+                <ActionButton
                   class="small destructive"
                   aria-label={`Revert to ${Name}`}
-                  onClick={() => void revert(Name, Node)}
+                  onClick={() => revert(Name, Node)}
                 >
                   Revert
-                </button>
+                </ActionButton>
               ),
           },
           {
             title: "",
             width: "104px",
             numeric: true,
-            cell: ({ Name, Node }) =>
+            cell: ({ Name, Node, data }) =>
               canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
-                <button
+                <ActionButton
                   class="small destructive"
                   aria-label={`Remove ${Name}`}
-                  onClick={() => void discard(Name, Node)}
+                  onClick={() => discard(data, Node)}
                 >
                   Remove
-                </button>
+                </ActionButton>
               ),
           },
         ]}

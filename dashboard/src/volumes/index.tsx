@@ -1,45 +1,62 @@
-import { useMemo, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
+import { BackupList } from "../backups/list";
 import { findingsOf } from "../findings/store";
 import { type PageProps, pageUrl } from "../router";
 import { canCall, session } from "../session";
-import { type ContainerReferences, type Reference, findConsumers, referencesPath } from "../resources/consumers";
+import { type Reference, referencesPath } from "../resources/consumers";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
 import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
-import { useEvents, useFetch } from "../ui/data-hooks";
+import { useFetch } from "../ui/data-hooks";
 import { shortenHexIds } from "../ui/names";
 import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
-import { formatBytes, formatCount } from "../ui/units";
+import { formatCount } from "../ui/units";
 import { type Consumer, ConsumerList } from "../ui/consumer-list";
-import { type Volume, volumeHealth, newestSnapshotTime, toUnixSeconds } from "./cluster";
+import { type Volume, volumeHealth, newestSnapshotTime, toUnixSeconds, countReplicas } from "./cluster";
+import { type NodeFailure, UnreachableNodes } from "../ui/unreachable-nodes";
+import { listVolumeConsumers } from "./consumers";
 import { VolumeDetail } from "./detail";
 import { CreateVolumeDialog } from "./dialogs";
-import { useMeasuredVolumes, useVolumes } from "./use-volumes";
+import { VolumeSize } from "./size";
+import { VOLUMES_PATH, useVolumes } from "./use-volumes";
 import { isNarrow } from "../ui/viewport";
 import { WrappableName } from "../ui/wrappable-name";
 
+export const MISSING_VOLUME_FACTS = "Volumes there may be missing, and their use and sizes are not known.";
+
 /** Lists the volumes of all nodes. */
 export default function Volumes({ segments: [name] }: PageProps) {
-  const { volumes: reported, error, reload } = useVolumes();
-  const volumes = useMeasuredVolumes(reported);
-  const consumersOf = useConsumers();
+  const { volumes, unreachable, error, reload } = useVolumes();
+  const consumersOf = useConsumers(unreachable);
   const [creating, setCreating] = useState(false);
-  const selected = name !== undefined && volumes?.find((volume) => volume.Name === name);
-  if (selected) return <VolumeDetail key={name} volume={selected} consumers={consumersOf(selected)} reload={reload} />;
+  if (name !== undefined && volumes) {
+    const selected = volumes.find((volume) => volume.Name === name);
+    if (!selected) return <MissingVolume key={name} name={name} unreachable={unreachable} reload={reload} />;
+    return (
+      <VolumeDetail
+        key={name}
+        volume={selected}
+        volumes={volumes}
+        unreachable={unreachable}
+        consumers={consumersOf(selected)}
+        reload={reload}
+      />
+    );
+  }
   return (
     <>
       <PageHeader title="Volumes" note={volumes && <span class="hint">{formatCount(volumes.length, "volume")}</span>}>
         <SearchField label="Search volumes" />
-        {canCall("POST /volumes/create") && (
+        {canCall(`POST ${VOLUMES_PATH}/create`) && (
           <button class="primary" onClick={() => setCreating(true)}>
             Create
           </button>
         )}
       </PageHeader>
-      {name !== undefined && volumes && <EmptyState title="Volume not found" />}
+      <UnreachableNodes nodes={unreachable} consequence={MISSING_VOLUME_FACTS} />
       {error ? (
         <EmptyState title="Failed to load volumes">{error}</EmptyState>
       ) : volumes && !volumes.length ? (
@@ -62,23 +79,31 @@ export default function Volumes({ segments: [name] }: PageProps) {
   );
 }
 
-/** Returns a function that lists the cluster's services and stacks, and this node's containers, that need a volume. */
-export function useConsumers(): (volume: Volume) => Consumer[] | null {
-  const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath("volume"));
-  const [containers, , reloadContainers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
-  useEvents(["service", "volume", "container"], () => Promise.all([reloadReferences(), reloadContainers()]));
-  const consumers = useMemo(
-    () => findConsumers("volumes", references ?? [], containers ?? []),
-    [references, containers],
+/** Shows the backups of a volume that does not exist, from which it can be restored. */
+function MissingVolume(props: { name: string; unreachable: readonly NodeFailure[]; reload: () => Promise<void> }) {
+  return (
+    <>
+      <PageHeader title={props.name} breadcrumbs={[{ title: "Volumes", href: pageUrl("volumes") }]} />
+      <UnreachableNodes nodes={props.unreachable} consequence={MISSING_VOLUME_FACTS} />
+      <EmptyState title="Volume not found" />
+      {canCall("POST /shoal/v1/volumes/snapshots") && (
+        <BackupList volumes={[]} only={props.name} onRestored={props.reload} />
+      )}
+    </>
   );
-  return ({ Name }) => references && (consumers.get(Name) ?? []);
+}
+
+/** Returns a function that lists the services, stacks and containers that need a volume, or null if that is unknown. */
+export function useConsumers(unreachable: readonly NodeFailure[]): (volume: Volume) => Consumer[] | null {
+  const [references] = useFetch<Reference[]>(referencesPath("volume"));
+  return (volume) => references && listVolumeConsumers(volume, references, unreachable);
 }
 
 const nodeNames = ({ Home, Nodes }: Volume): string => Home || Nodes.map(({ Name }) => Name).join(", ");
 
 function ReplicaSummary({ volume }: { volume: Volume }) {
   const at = newestSnapshotTime(volume);
-  const readyReplicas = (volume.Copies ?? []).filter(({ Taken }) => Taken).length;
+  const readyReplicas = countReplicas(volume.Copies ?? []);
   return volume.Wanted || readyReplicas ? (
     <>
       {readyReplicas}{" "}
@@ -122,7 +147,7 @@ export function VolumeTable({
       columns={[
         {
           title: "Volume",
-          width: isNarrow.value ? "44%" : "22%",
+          width: isNarrow.value ? "36%" : "22%",
           sortKey: ({ Name }) => Name,
           cell: ({ Name }) => (
             <a href={pageUrl("volumes", Name)} title={Name}>
@@ -133,10 +158,10 @@ export function VolumeTable({
         { title: "State", status: ({ state }) => state },
         {
           title: "Size",
-          width: "74px",
+          width: "76px",
           numeric: true,
           sortKey: ({ Size = 0 }) => Size,
-          cell: ({ Size }) => (Size ? formatBytes(Size) : "–"),
+          cell: (volume) => <VolumeSize volume={volume} />,
         },
         {
           title: "Node",

@@ -97,9 +97,6 @@ export function ScheduleBackupsButton({ volumes }: { volumes: readonly Volume[] 
             options={candidates.map(({ Name }) => [Name, Name])}
           />
           <Lines entry={volume.BackupEntry} />
-          <div class="actions end">
-            <button onClick={() => setOpen(false)}>Close</button>
-          </div>
         </Dialog>
       )}
     </>

@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { sendJson } from "../../api";
+import { ActionButton } from "../../ui/action-button";
 import { useFetch, usePolling } from "../../ui/data-hooks";
 import { Loading } from "../../ui/loading";
 import { Notice } from "../../ui/notice";
@@ -26,7 +27,7 @@ async function retryOrder({ Hostname }: DashboardDomain): Promise<void> {
 
 /** Shows the dashboard's domain and its problems to an admin. */
 export function DashboardDomainSection() {
-  const [domain, error, reload] = useFetch<DashboardDomain>(`${DOMAIN_PATH}?check=1`);
+  const [domain, error, reload] = useFetch<DashboardDomain>(`${DOMAIN_PATH}?check=1`, { isSnapshot: true });
   const [dialog, setDialog] = useState<"enable" | "disable" | "replace-key" | null>(null);
   usePolling(reload, domain?.State === "pending" ? PENDING_POLL_INTERVAL_MS : POLL_INTERVAL_MS);
   const closeDialog = (): void => {
@@ -48,7 +49,9 @@ export function DashboardDomainSection() {
         <>
           <DomainDetails domain={domain} />
           <div class="actions">
-            {domain.State === "failed" && <button onClick={() => void retryOrder(domain)}>Retry certificate</button>}
+            {domain.State === "failed" && (
+              <ActionButton onClick={() => retryOrder(domain)}>Retry certificate</ActionButton>
+            )}
             <button onClick={() => setDialog("replace-key")}>Replace key</button>
             <button onClick={() => setDialog("disable")}>Disable domain</button>
           </div>
