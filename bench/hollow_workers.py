@@ -30,7 +30,7 @@ from worker.agent.logs.logs import TaskLogSender
 from worker.agent.networks.service_networks import ServiceNetworkProgrammer
 from worker.agent.session.assignment_processor import AssignmentProcessor
 from worker.agent.session.dialer import ManagerDialer
-from worker.runtime.base import LogLine, LogReader
+from worker.runtime.base import LogBatches, LogReader
 
 CONNECT_BATCH_SIZE = 50
 REPORT_INTERVAL = 0.02  # seconds
@@ -116,7 +116,7 @@ class HollowHost:
     def log(self, container_id: str) -> LogReader:
         raise NotFound(f"container {container_id} is simulated and has no log")
 
-    def read_archived_logs(self, request: LogRequest) -> AsyncIterator[LogLine]:
+    def read_archived_logs(self, request: LogRequest) -> LogBatches:
         raise NotFound("the node is simulated and has no logs")
 
     def _update_container(self, task_id: str, **fields: Any) -> ObservedContainer:

@@ -1,6 +1,6 @@
 """Implements the command line of bench/run.
 
-Each NAME is a module of this package whose `main()` returns or yields BenchResults. The size options are passed to those that
+Each NAME is a module of this package whose `main()` returns or yields BenchResults. The options are passed to those that
 accept them.
 """
 
@@ -41,6 +41,7 @@ BENCHMARKS = (
     "routed_services",
     "scale",
     "stall",
+    "anonymous",
     "failover",
     "app_failover",
     "reboot",
@@ -80,11 +81,14 @@ BENCHMARKS = (
     "previews",
     "web",
     "many_routes",
+    "listed_hostnames",
     "web_posts",
     "failing_site",
     "cp",
     "log_search",
+    "everyday",
 )
+_OPTIONS = ("nodes", "tasks", "megabytes", "cycles", "seed", "only", "scale", "rounds", "json")
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -95,20 +99,20 @@ def main(arguments: Sequence[str]) -> int:
         print(f"bench/run requires {', '.join(absent)}: run `packaging/setup bench` first.", file=sys.stderr)
         return 1
     log_to_stderr()
-    sizes = {
-        name: value for name in ("nodes", "tasks", "megabytes", "cycles") if (value := getattr(given, name)) is not None
-    }
+    options = {name: value for name in _OPTIONS if (value := getattr(given, name)) is not None}
     format_figure = format_json_line if given.json else format_table_row
     for number in _STOP_SIGNALS:
         signal.signal(number, _exit_after_cleanup)
-    if not given.json:
-        print(TABLE_HEADER, flush=True)
+    needs_header = not given.json
     for name in names:
         measure = importlib.import_module(f"bench.{name}").main
-        accepted = sizes.keys() & inspect.signature(measure).parameters.keys()
-        figures = measure(**{size: sizes[size] for size in accepted})
+        accepted = options.keys() & inspect.signature(measure).parameters.keys()
+        figures = measure(**{option: options[option] for option in accepted})
         with closing(figures) if isinstance(figures, Generator) else nullcontext():
             for figure in figures:
+                if needs_header:
+                    print(TABLE_HEADER)
+                    needs_header = False
                 print(format_figure(figure), flush=True)
     return 0
 
@@ -137,4 +141,8 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--tasks", type=int, help="Number of simulated tasks")
     parser.add_argument("--megabytes", type=int, help="Size of the database of server_move")
     parser.add_argument("--cycles", type=int, help="Number of previews to create and remove")
+    parser.add_argument("--seed", type=int, help="Seed of the inputs of everyday (default 1)")
+    parser.add_argument("--only", metavar="REGEX", help="Run the rows of everyday whose AREA/NAME matches")
+    parser.add_argument("--scale", type=float, help="Factor for the large inputs of everyday (default 1)")
+    parser.add_argument("--rounds", type=int, help="Number of runs of each repeatable row of everyday")
     return parser

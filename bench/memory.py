@@ -57,7 +57,11 @@ def stable_pss_mb(peer: BenchDaemon) -> float:
 def total_pss_mb(peer: BenchDaemon) -> float:
     """Return the PSS in MB of the daemon, its children and the container monitors, excluding container processes."""
     mine = [pid for pid in _pids() if _belongs_to_daemon(pid, peer) and not _is_in_container(pid)]
-    return sum(map(_pss_bytes, mine)) / 1e6
+    return sum(map(pss_bytes, mine)) / 1e6
+
+
+def list_child_processes(parent: int, name: str) -> list[int]:
+    return [pid for pid in _pids() if _parent_pid(pid) == parent and _read_proc_file(pid, "comm").strip() == name]
 
 
 def _pids() -> list[int]:
@@ -89,7 +93,7 @@ def _parent_pid(pid: int) -> int:
     return int(stat.rpartition(")")[2].split()[1]) if stat else 0
 
 
-def _pss_bytes(pid: int) -> int:
+def pss_bytes(pid: int) -> int:
     lines = _read_proc_file(pid, "smaps_rollup").splitlines()
     return next((int(text.split()[1]) * 1024 for text in lines if text.startswith("Pss:")), 0)
 

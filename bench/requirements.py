@@ -32,8 +32,10 @@ _PROGRAMS_BY_BENCHMARK = {
     "manifest_gets": (*_LAB_PROGRAMS, "docker-registry", "skopeo", "htpasswd"),
     "overlay": (*_LAB_PROGRAMS, "wg", "wireguard-go"),
     "overlay_vms": (*_LAB_PROGRAMS, "wg", "qemu-system-x86_64"),
+    "anonymous": (*_NODE_PROGRAMS, "haproxy", "curl", "pebble"),
     "failing_site": (*_NODE_PROGRAMS, "haproxy", "curl"),
     "many_routes": (*_NODE_PROGRAMS, "haproxy", "curl"),
+    "listed_hostnames": (*_LAB_PROGRAMS, "haproxy", "curl", "pebble", "ss"),
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "web_posts": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
@@ -45,6 +47,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "footprint": (*_LAB_PROGRAMS, "pgbench", "haproxy", "restic", "mkfs.ext4"),
     "volume_pool": ("pgbench", "mkfs.ext4", "mkfs.xfs"),
     "cp": (*_NODE_PROGRAMS, "mkfs.ext4"),
+    "everyday": (*_NODE_PROGRAMS, "dockerd", "docker-registry", "curl", "git", "haproxy", "openssl", "restic"),
     "hollow_release": ("git", "tar"),
 }
 
