@@ -288,7 +288,7 @@ def test_stalled_download_blocks_nothing_and_ends_with_its_peer(
         client.connect(str(shoald.socket))
         client.sendall(f"GET /containers/{container}/{endpoint} HTTP/1.1\r\nHost: d\r\n\r\n".encode())
         response.begin()
-        (helper,) = _file_helpers(shoald)
+        (helper,) = until(lambda: _file_helpers(shoald), "the helper process has started")
         until(lambda: _written_bytes(helper) > 1 << 19, "the pipe is filling")
 
         assert exec_shell(shoald, container, "echo responsive") == "responsive"
