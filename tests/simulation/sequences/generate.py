@@ -6,7 +6,9 @@ from tests.simulation.sequences.domain_steps import CLAIMS, HOSTNAMES, TRUSTED_H
 from tests.simulation.sequences.generate_names import generate_name_steps
 from tests.simulation.sequences.generate_previews import PreviewGenerator
 from tests.simulation.sequences.generate_roles import choose_attempt, generate_role_steps
+from tests.simulation.sequences.generate_triggers import generate_trigger_steps
 from tests.simulation.sequences.listing_steps import BAD_REPLIES, LISTS
+from tests.simulation.sequences.monitor_steps import MONITORS
 from tests.simulation.sequences.project import STACKS
 
 EDITS = {  # each field's weight and values
@@ -141,6 +143,10 @@ def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[s
         return generate_domain_steps(seed, length)
     if is_virtual and seed % 59 >= 51:
         return generate_role_steps(seed, length)
+    if is_virtual and seed % 53 in (25, 26):
+        return generate_trigger_steps(seed, length)
+    if is_virtual and seed % 53 == 27:
+        return generate_monitor_steps(seed, length)
     return _Generator(seed, is_virtual).generate(length)
 
 
@@ -212,6 +218,24 @@ def generate_sidecar_steps(seed: int, length: int) -> list[str]:
             f"sidecar-volume {random.choice((member, 'none'))}": 2,
             f"sidecar-avoid {node}": 1,
             f"sidecar-crash {member}": 1,
+            f"drain {node}": 3,
+            f"{random.choice(('reboot', 'shutdown', 'partition'))} {node} {random.choice((5, 25, 120))}": 4,
+        }
+        steps += random.choices([*weights], [*weights.values()])
+    return steps
+
+
+def generate_monitor_steps(seed: int, length: int) -> list[str]:
+    """Return steps of monitor_steps.py, and those that move or interrupt its monitors."""
+    random = Random(seed)
+    steps = ["monitor-up all"]
+    while len(steps) < length:
+        monitor = random.choice([*MONITORS])
+        node = random.randrange(3)
+        weights = {
+            f"monitor-up {random.choice((monitor, 'all'))}": 3,
+            f"monitor-{random.choice(('break', 'add', 'crash'))} {monitor}": 3,
+            "monitor-stop-start": 1,
             f"drain {node}": 3,
             f"{random.choice(('reboot', 'shutdown', 'partition'))} {node} {random.choice((5, 25, 120))}": 4,
         }

@@ -22,6 +22,7 @@ from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.job_steps import JOB_STACK, JobSteps
 from tests.simulation.sequences.kept_steps import KeptSteps
 from tests.simulation.sequences.listing_steps import LISTING_STACK, ListingSteps
+from tests.simulation.sequences.monitor_steps import MONITOR_STACK, MonitorSteps
 from tests.simulation.sequences.name_steps import NameSteps
 from tests.simulation.sequences.overlap_steps import OverlapSteps
 from tests.simulation.sequences.plan_steps import PlanSteps
@@ -34,6 +35,7 @@ from tests.simulation.sequences.rotation_steps import RotationSteps
 from tests.simulation.sequences.schedule_steps import ScheduleSteps
 from tests.simulation.sequences.sidecar_steps import SIDECAR_STACK, SidecarSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
+from tests.simulation.sequences.trigger_steps import TRIGGER_STACK, TriggerSteps
 from tests.simulation.sequences.upgrade_steps import UpgradeSteps
 from tests.simulation.sequences.upload_steps import UploadSteps
 from tests.simulation.sequences.user import StackUser
@@ -75,6 +77,8 @@ class SequenceRunner:
         self._data_steps = None
         self._job_steps = None
         self._sidecars = None
+        self._triggers = None
+        self._monitors = None
         self._previews = None
         self._names = None
         self._domain = None
@@ -84,6 +88,8 @@ class SequenceRunner:
             self._data_steps = DataSteps(target, directory / DATA_STACK, log)
             self._job_steps = JobSteps(target, directory / JOB_STACK, log)
             self._sidecars = SidecarSteps(target, directory / SIDECAR_STACK, log)
+            self._triggers = TriggerSteps(target, directory / TRIGGER_STACK, log)
+            self._monitors = MonitorSteps(target, directory / MONITOR_STACK, log)
             self._names = NameSteps(target, directory / "names", log)
             self._domain = DomainSteps(target, directory / DOMAIN_STACK, log)
             self._listing = ListingSteps(target, directory / LISTING_STACK, log)
@@ -103,6 +109,8 @@ class SequenceRunner:
                 self._data_steps,
                 self._job_steps,
                 self._sidecars,
+                self._triggers,
+                self._monitors,
                 self._previews,
                 self._names,
                 self._domain,
@@ -121,14 +129,9 @@ class SequenceRunner:
         action(*arguments)
         for user in self._users:
             user.checks.check_after_any_step()
-        if self._previews:
-            self._previews.check_after_any_step()
-        if self._sidecars:
-            self._sidecars.check_after_any_step()
-        if self._domain:
-            self._domain.check_after_any_step()
-        if self._listing:
-            self._listing.check_after_any_step()
+        for steps in (self._previews, self._sidecars, self._triggers, self._monitors, self._domain, self._listing):
+            if steps:
+                steps.check_after_any_step()
         outages = self._target.take_outages()
         if outages and name not in ("crash", "docker-stop", "reboot", "partition"):
             for user in serving:

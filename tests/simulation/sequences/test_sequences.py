@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from cli.consent import require_consent
 from cli.show.prompt import is_interactive
 from cli.stack.watch.progress import RevisionConvergence
+from common.composefile.jobs import parse_jobs
 from manager.loops.updates import updater
 from manager.stacks.deploys import partial_deploy, planner
 from manager.stacks.gitops import builds
@@ -47,6 +48,12 @@ SEQUENCES = {
         "job-rollback; job-compose files stop; job-compose files start"
     ),
     "created jobs": "job-create; job-compose files stop; job-compose files start; job-up default; job-apply",
+    "manual and scheduled jobs": (
+        "trigger-up profiles; trigger-run seed; trigger-command compose restart; trigger-set report manual; "
+        "trigger-set seed both; trigger-command rollback --yes; trigger-up-named report"
+    ),
+    "inheriting hook": "trigger-toggle service user; trigger-break; trigger-toggle hook user; trigger-up-again",
+    "host monitors": f"monitor-up all; monitor-break disks; monitor-add exporter; {DRAIN_ALL}; monitor-up cadvisor",
     "sidecar group": (
         f"sidecar-up all; {DRAIN_ALL}; sidecar-break debug; sidecar-volume app; reboot 0 120; partition 1 120; drain 0"
     ),
@@ -337,6 +344,12 @@ SEQUENCES = {
     "rollback to a revision that an unchanged up has awaited": f"detach; up; {NEXT}; up; rollback",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
+
+
+def parse_jobs_as_deployed(definitions, services):
+    return {name: job._replace(is_scheduled=True) for name, job in parse_jobs(definitions, services).items()}
+
+
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "rollback mounts no later volume": (
         "written-data-is-visible",
@@ -352,6 +365,21 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "second-data-store-is-refused",
         "second stack, and down with a dropped volume",
         ("manager.stacks.deploys.planner.check_no_second_data_store", lambda *_: None),
+    ),
+    "up runs a manual job": (
+        "only-run-starts-manual-job",
+        "manual and scheduled jobs",
+        ("common.composefile.load.parse_jobs", parse_jobs_as_deployed),
+    ),
+    "hook inherits nothing": (
+        "hook-inherits-settings",
+        "inheriting hook",
+        ("common.composefile.pre_start._INHERITED_KEYS", ("image",)),
+    ),
+    "monitors are placed separately": (
+        "monitors-share-a-node",
+        "host monitors",
+        ("manager.scheduling.scheduler.pins.is_host_monitor", lambda service: False),
     ),
     "VIP holds nothing": (
         "clients-wait",
