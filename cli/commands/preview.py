@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from cli.api.clock import PollTimer
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.flags.command import ShoalCommand
@@ -154,10 +155,11 @@ def _remove_preview(session: CliSession, name: str, groups: set[str]) -> None:
         return
 
     print(f"Waiting for the nodes to delete {removed['Name']}", file=sys.stderr)
+    timer = PollTimer(session.client.clock, REMOVAL_POLL_INTERVAL)
     while preview := _find_preview(session, removed["ID"]):
         if blockers := "; ".join(preview["RemovalBlockers"]):
             raise CliError(f"preview {preview['Name']} is stopped, but {blockers}. It is deleted once that use ends")
-        session.client.clock.sleep(REMOVAL_POLL_INTERVAL)
+        timer.sleep()
 
 
 def _find_preview(session: CliSession, id: str) -> PreviewJson | None:

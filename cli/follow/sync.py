@@ -6,6 +6,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
+from cli.api.clock import PollTimer
 from cli.api.errors import CliError
 from cli.api.urls import stack_api_path
 from cli.escape import echo, escape_controls_keep_newlines
@@ -40,8 +41,9 @@ def request_poll(
         _report_confirmation(stack, requested.get("ConfirmedCommit", ""))
 
     request = requested["Request"]
+    timer = PollTimer(client.clock, _POLL_INTERVAL)
     while (state := fetch_builds(client, stack))["SyncsServed"] < request:
-        client.clock.sleep(_POLL_INTERVAL)
+        timer.sleep()
     if state["PollError"]:
         raise CliError(state["PollError"])
     return state["Builds"][-1] if state["Builds"] else None
@@ -78,6 +80,7 @@ def fetch_builds(client: DaemonClient, stack: str) -> BuildListJson:
 
 def _follow_log(client: DaemonClient, stack: str, number: int) -> BuildJson:
     offset = 0
+    timer = PollTimer(client.clock, _POLL_INTERVAL)
     active_at = client.clock.monotonic()
     while True:
         build: BuildLogJson = client.get(f"{builds_api_path(stack)}/{number}", offset=offset)
@@ -87,7 +90,7 @@ def _follow_log(client: DaemonClient, stack: str, number: int) -> BuildJson:
             active_at = client.clock.monotonic()
         elif build["FinishedAt"] or client.clock.monotonic() - active_at > _FINAL_LOG_TIMEOUT:
             return build
-        client.clock.sleep(_POLL_INTERVAL)
+        timer.sleep()
 
 
 def plan_for_revision(client: DaemonClient, stack: str, number: int) -> Plan:

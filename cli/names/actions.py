@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
+from cli.api.clock import PollTimer
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.escape import echo
@@ -133,7 +134,7 @@ def _watch_unsettled(
     pending = {service["ID"]: f"service {service['Spec']['Name']}" for service in services}
     goal, activity = ("stopped", "stopping") if stopped else ("started", "starting")
     shown: set[str] = set()
-    quiet_until = client.clock.monotonic() + QUIET_WAIT
+    timer = PollTimer(client.clock, POLL_INTERVAL)
 
     lines = StatusLines(pending.values())
     with lines:
@@ -151,10 +152,11 @@ def _watch_unsettled(
 
                 service, health = states[id]
                 yield service, health
-                if client.clock.monotonic() >= quiet_until:
+                if timer.elapsed >= QUIET_WAIT:
                     shown.add(id)
                     lines.set_status(pending[id], health.reason or activity, "yellow")
-            client.clock.sleep(POLL_INTERVAL if pending else 0)
+            if pending:
+                timer.sleep()
 
 
 def _is_settled(service: Service, health: ServiceHealth, *, stopped: bool) -> bool:
@@ -195,10 +197,11 @@ def _without_one_offs(services: Iterable[Service]) -> list[Service]:
 
 def wait_task_exit_codes(client: DaemonClient, services: Iterable[Service]) -> Iterator[int]:
     """Wait for each current task and yield its exit code, in slot order. Raises CliError if a task never started."""
+    timer = PollTimer(client.clock, POLL_INTERVAL)
     for service in services:
         for task in current_tasks(client, service["ID"]):
             while (status := task["Status"])["State"] in LIVE_STATES:
-                client.clock.sleep(POLL_INTERVAL)
+                timer.sleep()
                 task = client.get(object_path("tasks", task["ID"]))
             code = (status.get("ContainerStatus") or {}).get("ExitCode", 0)
             if not code and status["State"] in ("failed", "rejected"):
@@ -213,6 +216,7 @@ def kill_tasks(client: DaemonClient, tasks: Iterable[dict[str, object]], signal:
 
 def _wait_until_healthy(client: DaemonClient, service: Service, container: str) -> None:
     """Wait for the container's health check to pass, if it has one."""
+    timer = PollTimer(client.clock, POLL_INTERVAL)
     while True:
         state = client.get(object_path("containers", container, "json"))["State"]
         health = (state.get("Health") or {}).get("Status", "healthy")
@@ -222,16 +226,17 @@ def _wait_until_healthy(client: DaemonClient, service: Service, container: str) 
             raise CliError(
                 f"a task of service {service['Spec']['Name']} is unhealthy after restarting; the remaining tasks were not restarted"
             )
-        client.clock.sleep(POLL_INTERVAL)
+        timer.sleep()
 
 
 def _wait_for_route_ports(client: DaemonClient, service: Service, task_id: str) -> None:
     """Wait until a restarted task is back in load balancing, which requires the ports of its routes to be open."""
+    timer = PollTimer(client.clock, POLL_INTERVAL)
     while True:
         task = client.get(object_path("tasks", task_id))
         if task["DesiredState"] != "running" or read_task_reason(task["Status"]) != Reason.RESTARTING:
             break
-        client.clock.sleep(POLL_INTERVAL)
+        timer.sleep()
     if read_task_reason(task["Status"]) in UNHEALTHY_REASONS:
         error = task["Status"]["Err"]
         raise CliError(

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from cli.api.client import DaemonClient
+from cli.api.clock import PollTimer
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.escape import echo, escape_control_chars
@@ -50,6 +50,7 @@ def follow_job_run(client: DaemonClient, service_id: str, number: int) -> int:
     """Print a run's logs until it finishes, and return its exit code. Raises CliError if there is no exit code."""
     printed: set[str] = set()
     obstacle = ""
+    timer = PollTimer(client.clock, POLL_INTERVAL)
     while True:
         service = client.get(object_path("services", service_id))
         run = next((run for run in job_runs(service) if run.get("Number", 0) == number), None)
@@ -65,7 +66,7 @@ def follow_job_run(client: DaemonClient, service_id: str, number: int) -> int:
             if (health.state == "troubled" or health.awaits_approval) and health.reason != obstacle:
                 obstacle = health.reason
                 echo(f"run {number} is blocked: {escape_control_chars(obstacle)}", err=True)
-        time.sleep(POLL_INTERVAL)
+        timer.sleep()
 
 
 def _fetch_run_tasks(client: DaemonClient, service_id: str, number: int) -> list[dict[str, Any]]:

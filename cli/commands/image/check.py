@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from cli.api.client import DaemonClient
+from cli.api.clock import PollTimer
 from cli.api.urls import CLUSTER_PATH
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
@@ -50,8 +51,9 @@ def check(session: CliSession, daily: str | None) -> None:
 
 
 def _wait_for_check(client: DaemonClient) -> ImageCheckJson:
+    timer = PollTimer(client.clock, _POLL_INTERVAL)
     while True:
         state: ImageCheckJson = client.get(_PATH)
         if not state["IsPending"]:
             return state
-        client.clock.sleep(_POLL_INTERVAL)
+        timer.sleep()

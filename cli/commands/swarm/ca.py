@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import sys
-import time
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import click
 
+from cli.api.clock import PollTimer
 from cli.api.errors import CliError
 from cli.commands.swarm.current import update_swarm
 from cli.commands.swarm.member import parse_external_ca, root_ca_options
@@ -92,6 +92,7 @@ def _next_rotation_counter(session: CliSession) -> int:
 
 def _wait_for_rotation(session: CliSession, quiet: bool) -> None:
     """Wait until all reachable nodes use the new root CA. Progress goes to stderr, so that stdout holds only the certificate."""
+    timer = PollTimer(session.client.clock, POLL_INTERVAL)
     try:
         with TerminalStatusArea(sys.stderr, quiet=quiet) as area:
             while True:
@@ -99,7 +100,7 @@ def _wait_for_rotation(session: CliSession, quiet: bool) -> None:
                 area.update(progress.lines)
                 if progress.complete:
                     return
-                time.sleep(POLL_INTERVAL)
+                timer.sleep()
     except KeyboardInterrupt:
         raise CliError("Root CA rotation continues in the background.", 130) from None
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import getpass
 import sys
-import time
 
 import click
 
+from cli.api.clock import PollTimer
 from cli.api.errors import CliError
 from cli.api.node_info import is_development_node
 from cli.commands.swarm.current import manager_address, print_unlock_key, update_swarm
@@ -98,13 +98,14 @@ def rotate_key(session: CliSession) -> None:
     if "KeyRotationInProgress" not in session.client.get("/swarm"):  # Docker Engine would ignore the request
         raise CliError("Error: cluster key rotation requires a Shoal daemon")
     update_swarm(session, {}, rotateClusterKey=True)
-    started_at, last_text = time.monotonic(), ""
+    timer = PollTimer(session.client.clock, POLL_INTERVAL)
+    last_text = ""
     while (swarm := session.client.get("/swarm"))["KeyRotationInProgress"]:
-        pending, elapsed = swarm.get("KeyRotationAwaits") or [], time.monotonic() - started_at
+        pending = swarm.get("KeyRotationAwaits") or []
         text = f"waiting for {', '.join(pending)} to receive the new key"
-        if elapsed > WAIT_HINT_DELAY:
+        if timer.elapsed > WAIT_HINT_DELAY:
             text += ": run `shoal swarm unlock` on locked managers"
-        if pending and elapsed > WAIT_NOTICE_DELAY and text != last_text:
+        if pending and timer.elapsed > WAIT_NOTICE_DELAY and text != last_text:
             last_text = text
             print(text, file=sys.stderr)
-        time.sleep(POLL_INTERVAL)
+        timer.sleep()

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
+from cli.api.clock import PollTimer
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.commands.volume.restore_warnings import print_warning
@@ -60,6 +61,7 @@ def cancel_restore(client: DaemonClient, volume: str, *, quiet: bool) -> None:
 def _wait_for_restore(client: DaemonClient, id: str, volume: str, *, quiet: bool) -> RestoreJson:
     title = f"volume {volume}"
     lines = StatusLines([title], quiet=quiet)
+    timer = PollTimer(client.clock, POLL_INTERVAL)
     try:
         with lines:
             while True:
@@ -68,7 +70,7 @@ def _wait_for_restore(client: DaemonClient, id: str, volume: str, *, quiet: bool
                     lines.set_status(title, restore["State"], transient=True)
                     return restore
                 lines.set_status(title, restore["Message"], "yellow")
-                client.clock.sleep(POLL_INTERVAL)
+                timer.sleep()
     except (KeyboardInterrupt, CliError) as error:
         if not isinstance(error, ApiError) or error.status >= 500:
             echo(

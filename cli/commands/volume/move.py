@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from cli.api.clock import PollTimer
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.commands.volume.manage import CLUSTER_VOLUMES_PATH
@@ -48,11 +49,12 @@ def wait_for_move(session: CliSession, name: str, known_losses: Sequence[VolumeL
     """
     volume = find_cluster_volume(session, name)
     target, last_phase = volume.get("Moving") or volume["Home"], ""
+    timer = PollTimer(session.client.clock, POLL_INTERVAL)
     while volume.get("Moving") or volume.get("RevertTo"):
         if (phase := _describe_move_phase(volume)) != last_phase:
             last_phase = phase
             print(phase)
-        session.client.clock.sleep(POLL_INTERVAL)
+        timer.sleep()
         volume = find_cluster_volume(session, name)
     known_times = {loss["At"] for loss in known_losses}
     losses = [

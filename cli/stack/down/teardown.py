@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
+from cli.api.clock import PollTimer
 from cli.api.errors import ApiError
 from cli.api.urls import stack_api_path, with_query
 from cli.escape import escape_control_chars
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from common.responses.plans import Plan, Step
 
 REMOVAL_POLL_INTERVAL = 0.3  # seconds
-FIRST_POLL_INTERVAL = 0.02  # seconds; it grows with each poll, because most tasks stop within a second
 CONTAINER_REMOVAL_TIMEOUT = 60.0  # seconds for the node to delete the containers after the last task has stopped
 VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
 
@@ -181,7 +181,7 @@ def _wait_for_tasks_to_stop(
     """Wait until the services with these display names, their tasks and their containers on this node are deleted."""
     names = {service["ID"]: _display_name(service) for service in listed}  # by ID, since the names may be reused
     deadline = client.clock.monotonic() + CONTAINER_REMOVAL_TIMEOUT
-    interval = FIRST_POLL_INTERVAL
+    timer = PollTimer(client.clock, REMOVAL_POLL_INTERVAL)
     while services:
         filters = {"label": [f"{STACK_LABEL}={stack}"]}
         remaining = _find_stopping_services(client, filters, names)
@@ -198,8 +198,8 @@ def _wait_for_tasks_to_stop(
             else:
                 lines.set_status(f"service {service}", "removed", "green")
         services = [service for service in services if service in remaining]
-        client.clock.sleep(interval if services else 0)
-        interval = min(interval * 1.25, REMOVAL_POLL_INTERVAL)
+        if services:
+            timer.sleep()
 
 
 def _find_stopping_services(
@@ -251,14 +251,14 @@ def _find_removal_obstacles(client: DaemonClient) -> dict[str, str]:
 
 def _wait_for_volume_removal(client: DaemonClient, stack: str, volume: str) -> str:
     """Return why this node still has the volume after the timeout, or "". Nodes that are down remove it when they return."""
-    deadline = client.clock.monotonic() + VOLUME_REMOVAL_TIMEOUT
+    timer = PollTimer(client.clock, REMOVAL_POLL_INTERVAL)
     while True:
         creator = find_volume_stack(client, volume)
         if creator is None:
             return ""
-        if client.clock.monotonic() >= deadline:
+        if timer.elapsed >= VOLUME_REMOVAL_TIMEOUT:
             break
-        client.clock.sleep(REMOVAL_POLL_INTERVAL)
+        timer.sleep()
 
     if creator != stack:
         return f"kept, because the stack did not create it: to delete it, run `shoal volume rm --cluster {volume}`"

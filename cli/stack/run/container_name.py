@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from cli.api.client import DaemonClient
+from cli.api.clock import PollTimer
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from common.compose.names import SERVICE_ID_LABEL
@@ -34,11 +35,11 @@ def free_container_name(client: DaemonClient, name: str, job: str) -> None:
     with suppress(ApiError):  # the name then stays in use, unless the job is already removed
         client.delete(object_path("services", job))
 
-    deadline = client.clock.monotonic() + REMOVAL_TIMEOUT
+    timer = PollTimer(client.clock, _POLL_INTERVAL)
     while _find_container(client, name):
-        if client.clock.monotonic() >= deadline:
+        if timer.elapsed >= REMOVAL_TIMEOUT:
             raise _name_in_use_error(name)
-        client.clock.sleep(_POLL_INTERVAL)
+        timer.sleep()
 
 
 def _name_in_use_error(name: str) -> CliError:

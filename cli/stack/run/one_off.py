@@ -9,6 +9,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from cli.api.client import DaemonClient
+from cli.api.clock import PollTimer
 from cli.api.errors import EXIT_DAEMON, ApiError, CliError, ConnectError
 from cli.api.urls import object_path
 from cli.escape import echo
@@ -23,7 +24,7 @@ from cli.stack.run.files import OneOffFiles
 from cli.terminal.attached import AttachOptions
 from common.reasons import UNHEALTHY_REASONS, Reason
 
-MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.01, 0.5  # seconds
+POLL_INTERVAL = 0.5  # seconds
 QUIET_PERIOD = 2.0  # seconds before the reason for a delay is reported
 
 
@@ -76,7 +77,8 @@ def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions,
 
 def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[str, Any]:
     """Return the job's task once it is in one of `states`, and report what delays it. Raises CliError if it ends otherwise."""
-    started_at, reported = client.clock.monotonic(), ""
+    timer = PollTimer(client.clock, POLL_INTERVAL)
+    reported = ""
     while True:
         tasks = client.get("/tasks", filters={"service": [job]})
         for task in tasks:
@@ -88,10 +90,9 @@ def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[
                 raise CliError(f"cannot start the command: {reason}", start_failure_exit_code(reason.lower()))
             if "StopReason" in task and _has_no_successor(task, tasks):
                 _check_node_is_not_lost(task["StopReason"])
-        elapsed = client.clock.monotonic() - started_at
-        if elapsed > QUIET_PERIOD:
+        if timer.elapsed > QUIET_PERIOD:
             reported = _report_delay(client, job, reported)
-        client.clock.sleep(min(max(elapsed / 20, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
+        timer.sleep()
 
 
 def _check_node_is_not_lost(reason: str) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from typing import Any
 
 from cli.api.client import DaemonClient
+from cli.api.clock import PollTimer
 from cli.api.urls import with_query
 from cli.escape import echo
 from cli.names.services import compose_service_name
@@ -76,13 +77,13 @@ def service_addresses(node: DeployTargetNode, service: Service) -> Iterator[str]
 
 def _wait_for_ports(client: DaemonClient, stack: str) -> dict[str, Service]:
     """Return the stack's services by short name, after waiting briefly for their ports to be assigned."""
-    deadline = client.clock.monotonic() + PORT_ALLOCATION_TIMEOUT
+    timer = PollTimer(client.clock, _POLL_INTERVAL)
     while True:
         services = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
-        if all(map(_has_allocated_ports, services)) or client.clock.monotonic() > deadline:
+        if all(map(_has_allocated_ports, services)) or timer.elapsed > PORT_ALLOCATION_TIMEOUT:
             by_name = {compose_service_name(service): service for service in services}
             return dict(sorted(by_name.items()))
-        client.clock.sleep(_POLL_INTERVAL)
+        timer.sleep()
 
 
 def _has_allocated_ports(service: Service) -> bool:
