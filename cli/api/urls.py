@@ -10,6 +10,7 @@ from urllib.parse import quote
 from cli.api.errors import CliError
 
 CLUSTER_PATH = "/shoal/v1/cluster"
+STACKS_PATH = f"{CLUSTER_PATH}/stacks"
 
 
 def percent_encode(text: str, safe: bytes = b"") -> str:

@@ -9,7 +9,6 @@ import click
 
 from cli import contexts
 from cli.api.errors import CliError
-from cli.context_archive import unpack_cli_context
 from cli.endpoint import DEFAULT_HOST, connection_variables, parse_daemon_address
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
@@ -94,6 +93,8 @@ def import_(name: str, source: str) -> None:
 
     A file from `shoal user renew` replaces that user's existing context.
     """
+    from cli.context_archive import unpack_cli_context  # the other commands start faster
+
     contexts.check_context_name(name)
     with open_input(source, "a context") as file:
         docker, files = unpack_cli_context(file.read(_MAX_IMPORT_SIZE))

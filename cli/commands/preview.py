@@ -20,7 +20,6 @@ from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name
 from cli.show.units import format_timestamp_age, humanize_duration
 from cli.stack.confirm.announce import announce_remote_target
-from common.model.base import swarm_name
 from common.notation.times import timestamp_seconds
 from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH, parse_preview_name
 from common.text.commits import format_commit
@@ -62,6 +61,8 @@ REMOVAL_POLL_INTERVAL = 0.2  # seconds
 @click.pass_obj
 def create(session: CliSession, /, name: str, **settings: Any) -> None:
     """Stacks named GROUP-NUMBER are then previews. For an existing group, only the given settings change, and "" clears one."""
+    from common.model.base import swarm_name  # importing the model is slow
+
     request = {}
     for field, value in settings.items():
         if value is None or value == ():

@@ -16,9 +16,9 @@ import msgspec
 from aiohttp import web
 
 from cli.api.errors import CliError
+from cli.api.urls import STACKS_PATH as STACKS
 from cli.dashboard.auth import DashboardBrowserAuth
 from cli.dashboard.proxy import DaemonProxy
-from cli.stack.commit.request import STACKS_PATH as STACKS
 from common.api import http
 from common.api.parse import parse_json
 from common.auth import tickets

@@ -29,6 +29,7 @@ task_list_options = option_group(
 stop_timeout_option = click.option(
     "-t", "--timeout", "--time", type=int, help="Seconds to wait before killing the container (-1 to wait indefinitely)"
 )
+index_option = click.option("--index", type=int, default=0, help="Replica to use, counting from 1")
 force_option = click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
 
 

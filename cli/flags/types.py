@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from common.notation import autoscale, pairs, rollouts, times, units
+from common.notation import pairs, times, units
 from common.notation.renamed import RenamedKeys
 
 
@@ -40,7 +40,6 @@ class RenamedChoice(click.Choice[str]):
         return super().convert(value, param, ctx)
 
 
-AUTOSCALE = OptionValueType("rule", autoscale.parse_autoscale)
 BYTES = OptionValueType("bytes", units.parse_bytes)
 DURATION = OptionValueType("duration", times.parse_duration_with_days)
 NANO_CPUS = OptionValueType("decimal", units.parse_cpus)
@@ -48,5 +47,4 @@ UINT = OptionValueType("uint", units.parse_uint)
 PAIR = OptionValueType("key=value", pairs.parse_key_value)
 DRIVER_OPTION = OptionValueType("key=value", pairs.parse_driver_option)
 LABEL = OptionValueType("label", pairs.parse_label)
-APPROVE_OR_DURATION = OptionValueType("approve|duration", rollouts.parse_canary_wait)
 TIMESTAMP = OptionValueType("timestamp", times.parse_time_flag)

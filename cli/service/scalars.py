@@ -14,8 +14,10 @@ from cli.flags.field import (
     request_field_list_option,
     request_field_option,
 )
-from cli.flags.types import APPROVE_OR_DURATION, AUTOSCALE, BYTES, DURATION, NANO_CPUS, PAIR, UINT
+from cli.flags.types import BYTES, DURATION, NANO_CPUS, PAIR, UINT, OptionValueType
 from cli.run.health import healthcheck_options
+from common.notation.autoscale import parse_autoscale
+from common.notation.rollouts import parse_canary_wait
 
 CONTAINER_SPEC = "TaskTemplate.ContainerSpec"
 HEALTHCHECK_SPEC = f"{CONTAINER_SPEC}.Healthcheck"
@@ -75,7 +77,7 @@ options: Decorator = option_group(
     request_field_option(
         "Autoscale",
         "--autoscale",
-        type=AUTOSCALE,
+        type=OptionValueType("rule", parse_autoscale),
         shape=lambda found: found or None,
         help="Autoscaling policy (e.g. min=2,max=10,cpu=70%), or none to disable autoscaling",
     ),
@@ -186,7 +188,7 @@ options: Decorator = option_group(
     request_field_option(
         "Canary.Quiet",
         "--update-promote-after",
-        type=APPROVE_OR_DURATION,
+        type=OptionValueType("approve|duration", parse_canary_wait),
         help="When to update the remaining tasks: on approval, or after this long without a canary failure (default approve)",
     ),
     request_field_option(

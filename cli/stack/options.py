@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from cli.compose.find import ComposeProjectOptions, has_compose_file
 from cli.flags.field import option_group
 from cli.flags.typed import read_options
 from cli.flags.types import OptionValueType
 from cli.names.arguments import names_argument
 from cli.session import CliSession, ProjectFlags
+
+if TYPE_CHECKING:
+    from cli.compose.find import ComposeProjectOptions
 
 remove_orphans_option = click.option(
     "--remove-orphans",
@@ -69,6 +71,8 @@ service_options = option_group(
 
 def project_options_from(session: CliSession, options: Mapping[str, Any]) -> ComposeProjectOptions:
     """Combine a command's own options with those that followed `shoal compose`."""
+    from cli.compose.find import ComposeProjectOptions, has_compose_file  # commands without a project start faster
+
     own = read_options(ProjectFlags, options)
     outer = session.project_flags
     combined = ComposeProjectOptions(

@@ -10,10 +10,13 @@ A volume that *includes inner volumes* holds that data itself. Whether it does i
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 from urllib.parse import quote, unquote
 
-from common.model.shared import Mount
 from common.specs.bind_mounts import is_within
+
+if TYPE_CHECKING:
+    from common.model.shared import Mount
 
 _TAG_PREFIX = "misses-"
 

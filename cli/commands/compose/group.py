@@ -1,14 +1,15 @@
-"""Declares the options that go between `shoal compose` and its command."""
+"""Declares the options that go between `shoal compose` and its command, and implements `shoal compose version`."""
 
 from __future__ import annotations
 
+import json
 import os
 from typing import Any
 
 import click
 
 from cli.catalog import COMPOSE, ROOT
-from cli.flags.command import LazyCommandGroup
+from cli.flags.command import LazyCommandGroup, ShoalCommand
 from cli.flags.typed import read_options
 from cli.session import CliSession, ProjectFlags
 from cli.show.style import ANSI_VARIABLE, PROGRESS_VARIABLE
@@ -69,3 +70,16 @@ def _request_dry_run(ctx: click.Context) -> None:
         command_path = f"{ctx.command_path} {ctx.invoked_subcommand}"
         raise click.BadOptionUsage("--dry-run", describe_unsupported(command_path, "--dry-run"))
     ctx.obj.is_dry_run = True
+
+
+@click.command(cls=ShoalCommand, examples=["shoal compose version --short"])
+@click.option("-f", "--format", "form", type=click.Choice(("pretty", "json")), default="pretty", help="Output format")
+@click.option("--short", is_flag=True, help="Only print the version number")
+def version(form: str, short: bool) -> None:
+    """Install scripts compare this number with the version that they require. `shoal version` shows Shoal's own."""
+    if short:
+        print(COMPOSE_VERSION)
+    elif form == "json":
+        print(json.dumps({"version": f"v{COMPOSE_VERSION}"}))
+    else:
+        print(VERSION_LINE)

@@ -1,4 +1,4 @@
-"""Implements `shoal compose version`, `ls`, `images`, `port`, `stats` and `top`."""
+"""Implements `shoal compose ls`, `images`, `port`, `stats` and `top`."""
 
 from __future__ import annotations
 
@@ -9,13 +9,12 @@ import click
 
 from cli.api.errors import CliError
 from cli.api.urls import object_path
-from cli.commands.compose.containers import index_option, list_project_containers
-from cli.commands.compose.group import COMPOSE_VERSION, VERSION_LINE
+from cli.commands.compose.ps import list_project_containers
 from cli.commands.container.port import service_port_bindings
 from cli.commands.container.stats import StatsCollector, print_stats
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
-from cli.flags.shared import list_format_option, no_trunc_option, quiet_option
+from cli.flags.shared import index_option, list_format_option, no_trunc_option, quiet_option
 from cli.names.arguments import name_argument, names_argument
 from cli.names.containers import running_tasks
 from cli.names.services import service_stack_name
@@ -29,19 +28,6 @@ from common.text.addresses import join_host_port
 _format_option = click.option(
     "--format", "form", type=click.Choice(("table", "json")), default="table", help="Output format"
 )
-
-
-@click.command(cls=ShoalCommand, examples=["shoal compose version --short"])
-@click.option("-f", "--format", "form", type=click.Choice(("pretty", "json")), default="pretty", help="Output format")
-@click.option("--short", is_flag=True, help="Only print the version number")
-def version(form: str, short: bool) -> None:
-    """Install scripts compare this number with the version that they require. `shoal version` shows Shoal's own."""
-    if short:
-        print(COMPOSE_VERSION)
-    elif form == "json":
-        print(json.dumps({"version": f"v{COMPOSE_VERSION}"}))
-    else:
-        print(VERSION_LINE)
 
 
 @click.command(cls=ShoalCommand)

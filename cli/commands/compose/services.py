@@ -29,10 +29,10 @@ from cli.stack.current import (
     find_services_to_start,
     find_services_to_stop,
 )
+from cli.stack.log_prefixer import ComposeLogPrefixer
 from cli.stack.options import project_options_from
 from cli.stack.replicas import find_replica_tasks
 from cli.stack.undeployed_files import warn_about_undeployed_files
-from cli.stack.watch.logs import ComposeLogPrefixer
 
 _services_argument = names_argument("SERVICE", required=False)
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import click
 
-from cli.commands.compose.containers import find_containers, index_option
+from cli.commands.compose.containers import find_containers
 from cli.commands.container.commit import commit as commit_container
 from cli.commands.container.commit import commit_options
 from cli.commands.container.export import export as export_container
 from cli.commands.container.export import output_option
 from cli.flags.command import ShoalCommand
+from cli.flags.shared import index_option
 from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.stack.current import announce_remote_project

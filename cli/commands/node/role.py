@@ -15,7 +15,6 @@ from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.types import LABEL
 from cli.names.arguments import name_argument, names_argument
-from cli.provision.removal import fetch_node_data
 from cli.provision.saved_context import refresh_context
 from cli.session import CliSession
 from cli.show.objects import for_each_name
@@ -66,6 +65,8 @@ def update(
 
 
 def _fetch_drain_warnings(client: DaemonClient, name: str) -> list[str]:
+    from cli.provision.removal import fetch_node_data  # importing it is slow
+
     try:
         return fetch_node_data(client, fetch_node(client, name)["ID"], images=False).drain_stops
     except ApiError:  # Docker Engine lacks the endpoint, and the update reports any other cause

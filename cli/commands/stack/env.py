@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cli.api.errors import CliError
-from cli.api.urls import stack_api_path, with_query
-from cli.commands.stack.up import wait_for_stack
+from cli.api.urls import STACKS_PATH, stack_api_path, with_query
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.env_import import read_import_update
 from cli.escape import echo
@@ -25,12 +24,12 @@ from cli.stack.checkout.user import deploying_user
 from cli.stack.checkout.variables import require_stored_variables, stored_values_path
 from cli.stack.commit.plan import format_deploy_plan, print_plan_notes
 from cli.stack.commit.plan_masking import mask_plan_values, show_values_option
-from cli.stack.commit.request import STACKS_PATH
 from cli.stack.confirm.announce import announce_remote_target, announce_target
 from cli.stack.import_target import find_import_target
 from cli.stack.selection import select_stack
 from cli.stack.watch.status import warn_about_unreachable_services
-from common.compose.names import STACK_LABEL
+from cli.stack.watch.wait import wait_for_stack
+from common.compose.labels import STACK_LABEL
 from common.compose.variables import (
     StoredVariables,
     check_variable,

@@ -9,7 +9,6 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import stack_api_path
-from cli.commands.stack.revisions import require_revisions
 from cli.escape import echo, escape_control_chars, escape_controls_keep_newlines
 from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
@@ -172,3 +171,10 @@ def _print_log(client: DaemonClient, stack: str, number: int | None) -> None:
         number = listed[-1]["Number"]
     build: BuildLogJson = client.get(f"{builds_api_path(stack)}/{number}")
     print(escape_controls_keep_newlines(build["Log"]), end="")
+
+
+def require_revisions(stack: StackDetailJson) -> list[RevisionJson]:
+    revisions = stack["Revisions"]
+    if not revisions:
+        raise CliError(f"stack {stack['Name']} has no revisions: `docker stack deploy` does not record them")
+    return revisions

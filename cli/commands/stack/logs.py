@@ -18,8 +18,8 @@ from cli.names.services import Service, ServiceOrStackMatch, has_tty
 from cli.session import CliSession
 from cli.show.logs import stream_logs
 from cli.stack.arguments import stack_argument
-from cli.stack.watch.logs import ComposeLogPrefixer
-from common.compose.names import STACK_LABEL
+from cli.stack.log_prefixer import ComposeLogPrefixer
+from common.compose.labels import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 from common.reasons import ErrorCode
 

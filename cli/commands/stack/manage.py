@@ -19,7 +19,7 @@ from cli.show.listing import Columns, print_list, raw_fields
 from cli.show.tasks import print_tasks
 from cli.stack.arguments import stack_argument, stack_name_option
 from cli.stack.confirm.announce import announce_remote_target
-from common.compose.names import STACK_LABEL
+from common.compose.labels import STACK_LABEL
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan

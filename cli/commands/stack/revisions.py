@@ -10,7 +10,7 @@ import yaml
 
 from cli.api.errors import CliError
 from cli.api.urls import stack_api_path, with_query
-from cli.commands.stack.up import wait_for_stack
+from cli.commands.stack.history import require_revisions
 from cli.consent import require_consent, yes_option
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
@@ -28,7 +28,8 @@ from cli.stack.current import require_current_project
 from cli.stack.options import project_options
 from cli.stack.selection import select_stack
 from cli.stack.watch.status import warn_about_unreachable_services
-from common.compose.names import STACK_LABEL
+from cli.stack.watch.wait import wait_for_stack
+from common.compose.labels import STACK_LABEL
 from common.compose.spelling import with_current_names
 
 if TYPE_CHECKING:
@@ -148,13 +149,6 @@ def _omits_stack(session: CliSession, words: tuple[str, ...]) -> bool:
         return True
     # A stack's name can be a number too.
     return not session.client.get("/services", filters={"label": [f"{STACK_LABEL}={words[0]}"]})
-
-
-def require_revisions(stack: StackDetailJson) -> list[RevisionJson]:
-    revisions = stack["Revisions"]
-    if not revisions:
-        raise CliError(f"stack {stack['Name']} has no revisions: `docker stack deploy` does not record them")
-    return revisions
 
 
 def _revision_lines(revision: RevisionJson) -> list[str]:

@@ -7,13 +7,12 @@ from typing import TYPE_CHECKING
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.urls import stack_api_path
+from cli.api.urls import STACKS_PATH, stack_api_path
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.stack.arguments import choose_stack_or_current, stack_name_option
-from cli.stack.commit.request import STACKS_PATH
 from cli.stack.confirm.announce import announce_remote_target
 from common.text.suggest import did_you_mean
 

@@ -55,7 +55,7 @@ def sync(session: CliSession, approve: bool, detach: bool, force: bool, yes: boo
 
 
 def _wait_for_revision(client: DaemonClient, stack: str, number: int, started_at: float) -> None:
-    from cli.commands.stack.up import wait_for_stack  # importing it first would delay the build
+    from cli.stack.watch.wait import wait_for_stack  # importing it first would delay the build
 
     plan = plan_for_revision(client, stack, number)
     print_plan_notes(plan)

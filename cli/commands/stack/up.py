@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import json
-import math
 import os
 import sys
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
@@ -40,7 +38,6 @@ from cli.stack.commit.plan import format_deploy_plan, format_variable_sources, p
 from cli.stack.commit.plan_masking import mask_plan_values, show_values_option
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.prefetch import prefetch_deploy_state
-from cli.stack.down.teardown import remove_stack
 from cli.stack.load import load_and_announce_project, open_server_env
 from cli.stack.options import (
     project_options,
@@ -66,9 +63,9 @@ from cli.stack.watch.attached import (
     stop_interrupted_services,
 )
 from cli.stack.watch.broken_routes import require_working_routes
-from cli.stack.watch.failure_report import format_failure_report
-from cli.stack.watch.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
+from cli.stack.watch.monitor import DeploymentMonitor
 from cli.stack.watch.status import report_release, warn_once_started
+from cli.stack.watch.wait import explaining_failure, wait_for_stack
 from common.compose.import_choice import IMPORT_PROJECT
 
 if TYPE_CHECKING:
@@ -294,7 +291,7 @@ def _finish_commit(deployed: _Deployed, options: UpOptions) -> None:
 
 def _wait_until_started(client: DaemonClient, deployed: _Deployed, options: UpOptions) -> None:
     monitor = DeploymentMonitor(client, deployed.plan)
-    with _explaining_failure(client):
+    with explaining_failure(client):
         monitor.wait_until_started(deployed.lines)
 
     if not options.as_json:
@@ -394,6 +391,8 @@ def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOpti
 
 
 def _remove_project(client: DaemonClient, deployed: _Deployed) -> None:
+    from cli.stack.down.teardown import remove_stack  # only --rm needs it
+
     project = deployed.project
     remove_stack(client, project.name, files=describe_project_files(project), selected=[*project.compose["services"]])
 
@@ -402,28 +401,6 @@ def _create_watch_session(session: CliSession, project: ComposeProject, *, build
     from cli.develop.session import create_watch_session
 
     return create_watch_session(session, project, builds=builds)
-
-
-def wait_for_stack(
-    client: DaemonClient, plan: Plan, lines: StatusLines, *, timeout: int = 0, strict: bool = True
-) -> DeploymentMonitor:
-    """Wait for a deployment's services to converge.
-
-    Raises CliError if an update fails or, with `strict`, if any service does. Without `strict`, new tasks are monitored only
-    briefly, because their logs are shown next.
-    """
-    monitor = DeploymentMonitor(client, plan, max_monitor_period=math.inf if strict else SHORT_MONITOR_PERIOD)
-    with _explaining_failure(client):
-        monitor.wait_until_converged(lines, timeout=timeout, strict=strict)
-    return monitor
-
-
-@contextmanager
-def _explaining_failure(client: DaemonClient) -> Iterator[None]:
-    try:
-        yield
-    except DeployFailed as failed:
-        raise CliError(format_failure_report(client, failed)) from None
 
 
 @click.command(

@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from common.projectfiles.mounts import ProjectPathPlan
     from common.responses.plans import ComposeErrorJson, Plan
 
-STACKS_PATH = "/shoal/v1/cluster/stacks"
 DeploymentBody = dict[str, Any]  # JSON form of a Deployment
 
 

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 from cli.api.client import DaemonClient
 from cli.api.urls import object_path
 from cli.escape import echo, escape_control_chars
-from cli.stack.deployed.node import DeployTargetNode
 from common.text.addresses import join_host_port
 from common.text.name_lists import format_name_list
 
 if TYPE_CHECKING:
+    from cli.stack.deployed.node import DeployTargetNode
     from common.responses.services import PinListingJson
 
 PINS_PATH = "/shoal/v1/cluster/pins"
