@@ -102,6 +102,26 @@ def test_common_commands_avoid_heavy_libraries(line: str, tmp_path: Path) -> Non
     assert {"asyncio", "msgspec", "yaml", "aiohttp", "common.responses"}.intersection(loaded) == set()
 
 
+@pytest.mark.parametrize(
+    ("lines", "unused"),
+    [
+        ("compose version, stack logs, stack history, stack strict, service pins", {"yaml", "msgspec"}),
+        ("volume backup, volume target ls, preview ls, node update, context ls", {"msgspec", "tarfile"}),
+        ("compose ps, compose exec, compose pause, env ls, rollback", {"cli.stack.pipeline", "tarfile"}),
+    ],
+)
+def test_commands_do_not_import_the_code_of_others(lines: str, unused: set[str]) -> None:
+    program = (
+        "import sys, cli.main; codes = [cli.main.run_command_line([*line.split(), '--help']) for line in sys.argv[1:]]; "
+        "print(*sys.modules); sys.exit(any(codes))"
+    )
+    command = [sys.executable, "-c", program, *lines.split(", ")]
+    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    loaded = output.splitlines()[-1].split()
+    assert "cli.api.client" in loaded
+    assert unused.intersection(loaded) == set()
+
+
 @pytest.mark.parametrize(("days", "hours"), [("30d", "720h"), ("1d12h", "36h"), ("0.5d", "12h")])
 def test_durations_accept_days(days: str, hours: str) -> None:
     assert params(f"run --health-interval {days} app") == params(f"run --health-interval {hours} app")
