@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import sys
-import time
 
 import click
 import msgspec
 
+from cli.api.clock import PollTimer
 from cli.api.errors import CliError
 from cli.commands.cluster.backup import read_passphrases
 from cli.escape import echo, escape_control_chars
@@ -139,8 +139,9 @@ def _fetch_schedule(session: CliSession) -> BackupScheduleResponse:
 def _wait_for_backup(session: CliSession, requested: BackupScheduleResponse) -> str:
     """Wait for the requested backup and describe its outcome. Raises CliError if it failed."""
     status = requested.status
+    timer = PollTimer(session.client.clock, POLL_INTERVAL)
     while status.served_requests < requested.requests:
-        time.sleep(POLL_INTERVAL)
+        timer.sleep()
         status = _fetch_schedule(session).status
     error = escape_control_chars(status.error)
     if status.failures:

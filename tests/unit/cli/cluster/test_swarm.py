@@ -1,6 +1,7 @@
 """Tests `shoal swarm ca`, `rotate-key` and `join-token` against canned responses, including rotation progress."""
 
 import json
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -9,7 +10,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from cli.commands.swarm import keys
 from cli.commands.swarm.ca import ca_rotation_progress
 from cli.main import run_command_line
 from tests.unit.cli.fake import FakeDaemon, fake_daemon, json_response
@@ -68,7 +68,8 @@ def test_rotate_key_lists_pending_managers_and_adds_hint_after_delay(
         fake.responses["GET /swarm"] = json_response(SWARM | rotating)
 
     fake = serve(SWARM | {"KeyRotationInProgress": True, "KeyRotationAwaits": ["a", "b"]})
-    monkeypatch.setattr(keys, "time", Mock(monotonic=lambda: clock[0], sleep=advance_state))
+    monkeypatch.setattr(time, "monotonic", lambda: clock[0])
+    monkeypatch.setattr(time, "sleep", advance_state)
     assert run_command_line(["swarm", "rotate-key"]) == 0
     waiting = [f"waiting for {managers} to receive the new key" for managers in ("a, b", "b", "b")]
     waiting[-1] += ": run `shoal swarm unlock` on locked managers"
