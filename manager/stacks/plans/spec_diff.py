@@ -139,6 +139,9 @@ class FieldChange(Spec, frozen=True, kw_only=True):
 
 
 def diff_service_specs(view: StoreView, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
+    if old == new:
+        return []
+
     # Middlewares are shown as labels of the service that defines them.
     old, new = (
         replace(spec, traefik_middlewares={}, middleware_sources={}, middleware_roles={}) for spec in (old, new)
