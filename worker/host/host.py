@@ -213,10 +213,11 @@ def _address_pools(settings: DaemonSettings) -> list[dict[str, Any]]:
 
 def filesystem_type(path: Path) -> str:
     fs_type, length = "unknown", -1
+    ancestors = {*map(str, (path, *path.parents))}
     for line in _read_lines("/proc/self/mountinfo"):
         fields = line.split()
         point, kind = fields[4], fields[fields.index("-") + 1]
-        if path.is_relative_to(point) and len(point) >= length:  # a later mount hides an earlier one
+        if point in ancestors and len(point) >= length:  # a later mount hides an earlier one
             fs_type, length = kind, len(point)
     return fs_type
 
