@@ -20,11 +20,13 @@ from common.model import (
     UpdateConfig,
     UpdateStatus,
     Version,
+    WebRoute,
 )
 from common.model.service import NetworkAttachmentConfig, Replicated
 from common.model.shared import EXTERNAL_LABEL, Driver, Mount, VolumeOptions
 from common.model.slot_pin import AnonymousVolume
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
+from manager.scheduling.scheduler.eligibility import TaskGroup
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.services.repin import plan_repin
 from manager.state.tasks.slots import reported_task_status
@@ -214,6 +216,32 @@ def test_constraint_moves_a_port(cluster: Simulation) -> None:
     cluster.update("db", service(port=LOOPBACK, constraints=[f"node.id=={target}"]))
     cluster.advance(60)
     assert nodes_of(cluster) == {target}
+
+
+@pytest.mark.parametrize("outage", [{"state": "down"}, {"availability": "drain"}])
+@pytest.mark.parametrize(("address", "moves"), [("127.0.0.1", True), ("::1", True), ("10.0.0.1", False), ("", False)])
+def test_routed_service_leaves_an_unavailable_node_unless_others_reach_its_port(
+    cluster: Simulation, outage: dict[str, Any], address: str, moves: bool
+) -> None:
+    spec = service(port=replace(LOOPBACK, host_ip=address))
+    deploy(cluster, replace(spec, web=[WebRoute(host="shop.example.com", port=80)]))
+    (home,) = nodes_of(cluster)
+    deploy(cluster, service(name="crowd", count=3, constraints=[f"node.id=={home}"]))
+    update(cluster)
+    cluster.advance(60)
+    assert nodes_of(cluster) == {home}
+    (task,) = cluster.running("db")
+    group = TaskGroup(cluster.view, task, cluster.service("db").spec.task_template)
+    assert (group.own_pin is None) == moves, "ok-to-stop and a drain's warnings predict the move"
+
+    cluster.set_node(home, **outage)
+    cluster.advance(120)
+    assert len(nodes_of(cluster) - {home}) == int(moves)
+
+    cluster.set_node(home, state="ready", availability="active")
+    cluster.advance(120)
+    (node,) = nodes_of(cluster)
+    assert [pin.node_id for pin in current_slot_pins(cluster.view, cluster.service("db"))] == [node]
 
 
 def test_start_first_update_does_not_wait_for_its_own_port(cluster: Simulation) -> None:

@@ -166,7 +166,7 @@ class TaskGroup:
     @property
     def own_pin(self) -> NodePin | None:
         """The pin that stays even if the whole group is asked to move."""
-        return None if self.affinity.follows_member else self.affinity.required
+        return None if self.affinity.ends_with_drain else self.affinity.required
 
     def list_filters(self, temporary: Obstacles) -> Iterator[NodeFilter]:
         yield from self._list_node_filters()
@@ -204,7 +204,7 @@ class TaskGroup:
         """Yield the filters of rules 2 to 5."""
         affinity = self.affinity
         if affinity.required:
-            yield PinnedNodeFilter(affinity.required, Obstacle.NEIGHBOR if affinity.follows_member else Obstacle.PIN)
+            yield PinnedNodeFilter(affinity.required, Obstacle.NEIGHBOR if affinity.ends_with_drain else Obstacle.PIN)
         yield from node_filters_for_task(self.task, self.template)
         if affinity.members:
             yield from list_member_filters(self.view, affinity.members)
@@ -218,7 +218,7 @@ class TaskGroup:
         """Return whether a pin, a member or a volume decides the node, but the caller expects that to change."""
         if self._follows_volumes and Obstacle.VOLUME in temporary:
             return True
-        if self.affinity.follows_member:
+        if self.affinity.ends_with_drain:
             return Obstacle.NEIGHBOR in temporary
         return self.affinity.required is not None and Obstacle.PIN in temporary
 

@@ -5,6 +5,7 @@
 2. The node of its named volumes, which `VolumeLocalityFilter` enforces. They can move and fail over, and the task follows them.
 3. The node of the services with which it shares a host path, unless its placement excludes that node.
 4. The node on which its slot has published a node-local port, unless that node was removed or its placement excludes it.
+   If the service has a route, a loopback port does not count while that node is down or drained.
 
 While a stack is being imported from Docker Compose, that node takes precedence.
 
@@ -47,6 +48,7 @@ from manager.state.volumes.group_locations import find_monitor_node, find_socket
 from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.sidecar_volumes import with_sidecar_members
 from manager.state.volumes.slot_pins import (
+    awaited_local_ports,
     current_slot_pin,
     current_slot_pins,
     describe_pinned_data,
@@ -83,7 +85,13 @@ class NodeAffinity(NamedTuple):
     report_wait: str = ""  # describes the nodes' reports that could still change the choice
     members: tuple[MemberNeeds, ...] = ()  # the rest of its sidecar group, which must be able to follow
     follows_member: bool = False  # `required` is only the current node of another member
+    leaves_in_outage: bool = False  # `required` ends once that node is down or drained
     awaits_owner: bool = False  # the service whose namespace it shares has no node
+
+    @property
+    def ends_with_drain(self) -> bool:
+        """Whether a drain of the required node lets the task move."""
+        return self.follows_member or self.leaves_in_outage
 
 
 NO_AFFINITY = NodeAffinity()
@@ -273,13 +281,18 @@ def _require_ports(view: StoreView, service: Service, pin: SlotPin) -> NodeAffin
         f"port {port.published_port}/{port.protocol} is published on {describe_pinned_node(view, pin)}: "
         f"to publish it elsewhere, run `{command}`"
     )
-    return NodeAffinity(NodePin(node_id=pin.node_id, reason=reason))
+    leaves_in_outage = not awaited_local_ports(service.spec)
+    return NodeAffinity(NodePin(node_id=pin.node_id, reason=reason), leaves_in_outage=leaves_in_outage)
 
 
 def _keeps_ports(view: StoreView, service: Service, pin: SlotPin, template: TaskSpec) -> bool:
     node = view.get(Node, pin.node_id)
     if not pin.has_ports or not node_local_ports(service.spec) or node is None:
         return False
+    is_out_of_service = node.status.state == "down" or node.spec.availability == "drain"
+    if is_out_of_service and not awaited_local_ports(service.spec):
+        return False
+
     is_taken_over = any(
         task.service_id == service.id and task.slot != pin.slot and should_task_run(task)
         for task in view.find(Task, "node", node.id)

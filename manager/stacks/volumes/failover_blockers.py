@@ -29,7 +29,7 @@ from manager.stacks.volumes.failover_fix import FailoverFix
 from manager.state.tasks.slots import new_task
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.idle_readers import find_failover_users
-from manager.state.volumes.slot_pins import has_pinned_ports, is_pinnable, node_local_ports, written_local_paths
+from manager.state.volumes.slot_pins import awaited_local_ports, has_pinned_ports, is_pinnable, written_local_paths
 from manager.state.volumes.volumes import is_path_included, pinned_volume_sources
 from manager.store.base import StoreView
 
@@ -201,7 +201,7 @@ class _BlockerFinder:
             yield from self._check_other_nodes(service)
 
         if has_pinned_ports(spec) and not pinned_volume_sources(self._view, service):  # a port follows a volume
-            for port in node_local_ports(spec):
+            for port in awaited_local_ports(spec):
                 mapping = f"{port.published_port}:{port.target_port}/{port.protocol}"
                 yield _Blocker(
                     f"port {port.published_port} is local to its node",

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
+from ipaddress import ip_address
 
 from msgspec.structs import replace
 
@@ -44,6 +45,7 @@ from common.specs.bind_mounts import (
     writable_host_paths,
 )
 from common.volume_inheritance import can_inherit, inheritable_versions
+from common.web.service_routes import explicit_web_routes
 from manager.state.kept_images import find_image_to_record
 from manager.state.lookup import node_name
 from manager.state.tasks.specs import host_mode_ports, is_replaced_version, task_spec
@@ -68,6 +70,17 @@ def has_task_started(task: Task) -> bool:
 def node_local_ports(spec: ServiceSpec) -> list[PortConfig]:
     """Return the ports that clients can only reach at a fixed address of the task's node."""
     return [port for port in host_mode_ports(spec) if port.published_port]
+
+
+def awaited_local_ports(spec: ServiceSpec) -> list[PortConfig]:
+    """Return the node-local ports for which a task waits if its node is down or drained.
+
+    A route serves the task from any node, and must not fail for the sake of a loopback port that only that node can reach.
+    """
+    ports = node_local_ports(spec)
+    if ports and explicit_web_routes(spec):
+        return [port for port in ports if not (port.host_ip and ip_address(port.host_ip).is_loopback)]
+    return ports
 
 
 def has_pinned_ports(spec: ServiceSpec) -> bool:
