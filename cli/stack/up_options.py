@@ -78,9 +78,19 @@ class UpOptions(NamedTuple):
         return parse_import_choice(import_project=self.import_project, start_empty=self.start_empty)
 
     def select_recreated(self, selected: Sequence[str]) -> list[str]:
-        """Return the services whose tasks are replaced even if nothing has changed."""
+        """Return the services whose tasks are replaced even if nothing has changed.
+
+        -V without names does not select all of them, or a release would empty the anonymous volume of an unchanged database.
+        """
         named = self.names or selected
-        return [name for name in selected if (self.force_recreate if name in named else self.always_recreate_deps)]
+        recreated: set[str] = set()
+        if self.force_recreate:
+            recreated.update(named)
+        if self.renew_anon_volumes:
+            recreated.update(self.names)
+        if self.always_recreate_deps:
+            recreated.update(name for name in selected if name not in named)
+        return [name for name in selected if name in recreated]
 
     def _reject_attach_conflicts(self) -> None:
         if self.attach and self.attach_dependencies:

@@ -201,7 +201,7 @@ def _sees_own_anonymous_volume(check: Check, node: NodeHistory) -> bool:
 
 
 def unchanged_service_is_not_renewed(check: Check, node: NodeHistory) -> bool:
-    if "-V" not in node.command.flags or node.is_development:
+    if "-V" not in node.command.flags or node.is_development or check.service in node.command.named:
         return False
     if not _sees_own_anonymous_volume(check, node) or not node.was_attached(check.token):
         return False

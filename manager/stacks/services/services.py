@@ -153,7 +153,7 @@ def plan_service(
     step = _describe_update(view, desired, existing, updated)
     if is_retagged:
         step = _explain_retagged_image(step, _image_name(updated))
-    if desired.renew_volumes and _replaces_containers(step, existing, updated):
+    if desired.renew_volumes and _replaces_containers(desired, step, existing, updated):
         updated = _renew_volumes(view, desired, existing, spec, updated.spec_version.index)
     if is_retagged:
         updated = replace(updated, image_copies={})  # the name no longer stands for the imported image
@@ -199,9 +199,9 @@ def _is_recreated(view: StoreView, desired: DesiredService) -> bool:
     return desired.recreate or (desired.renew_volumes and desired.is_requested and policy.recreates_to_renew_volumes)
 
 
-def _replaces_containers(step: DeployPlanStep, existing: Service, updated: Service) -> bool:
-    """Return whether `-V` applies to the update. On a development node, containers that have stopped count too."""
-    counts_stopped = runtime_policy(updated.spec.labels).recreates_to_renew_volumes
+def _replaces_containers(desired: DesiredService, step: DeployPlanStep, existing: Service, updated: Service) -> bool:
+    """Return whether `-V` applies to the update. Stopped containers count if they are recreated, or on a development node."""
+    counts_stopped = desired.recreate or runtime_policy(updated.spec.labels).recreates_to_renew_volumes
     return bool(step.restarts) or (counts_stopped and updated.spec_version != existing.spec_version)
 
 

@@ -73,6 +73,8 @@ def test_unknown_or_unselected_service_is_rejected(line: str) -> None:
         ("--force-recreate web", "web"),
         ("--always-recreate-deps web", "db"),
         ("--always-recreate-deps", ""),
+        ("-V web", "web"),
+        ("-V", ""),
     ],
 )
 def test_options_select_the_recreated_services(line: str, expected: str) -> None:
