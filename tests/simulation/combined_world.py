@@ -203,7 +203,8 @@ class CombinedWorld(Simulation):
             self.unapproved.pop(image, None)
         elif image != image_of(service.spec.task_template):
             self.unapproved.pop(image, None)
-            if slots and (len(slots) if replicas is None else replicas) > spec.canary.tasks:
+            most_replicas = spec.autoscale.max if spec.autoscale else replicas
+            if slots and most_replicas != 1:
                 promoted_at = self.now + QUIET_PERIOD if spec.canary.quiet_period else None
                 size = max(
                     spec.canary.tasks, superseded.slots if superseded else 0, len(self._live_slots(spec.name, image))

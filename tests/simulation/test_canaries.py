@@ -7,7 +7,7 @@ import pytest
 
 from common.compose.runtime_policy import COMPOSE_MODE_LABEL
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, UpdateConfig
-from common.model.service import Canary, Dependency, Global, Placement, Replicated, TaskRestartPolicy
+from common.model.service import Autoscale, Canary, Dependency, Global, Placement, Replicated, TaskRestartPolicy
 from manager.loops.updates.rollback import roll_back_service
 from manager.state.services.health import assess_health
 from manager.state.services.stable_version import rollback_spec
@@ -254,10 +254,25 @@ def test_removing_canary_setting_completes_update(cluster: Simulation) -> None:
 
 
 @pytest.mark.parametrize("tasks", [2, 3])
-def test_service_no_larger_than_its_canary_needs_no_approval(cluster: Simulation, tasks: int) -> None:
+def test_service_no_larger_than_its_canary_keeps_one_task_until_approval(cluster: Simulation, tasks: int) -> None:
     deploy_versions(cluster, spec("web:1", replicas=2), spec("web:2", replicas=2, tasks=tasks))
+    assert (running_images(cluster), update_state(cluster)) == (["web:1", "web:2"], "paused")
+    approve(cluster)
     assert (running_images(cluster), update_state(cluster)) == (["web:2"] * 2, "completed")
-    assert cluster.service("web").canary_state is None
+
+
+def test_service_that_declares_one_replica_needs_no_approval(cluster: Simulation) -> None:
+    deploy_versions(cluster, spec("web:1", replicas=1), spec("web:2", replicas=1))
+    assert (running_images(cluster), update_state(cluster)) == (["web:2"], "completed")
+
+
+def test_service_that_has_autoscaled_to_one_task_waits_for_approval(cluster: Simulation) -> None:
+    autoscale = Autoscale(min=1, max=4, cpu=50)
+    deploy_versions(cluster, *(replace(spec(image, replicas=1), autoscale=autoscale) for image in ("web:1", "web:2")))
+    assert (running_images(cluster), update_state(cluster)) == (["web:1"], "paused")
+    assert "waiting for approval" in update_message(cluster)
+    approve(cluster)
+    assert (running_images(cluster), update_state(cluster)) == (["web:2"], "completed")
 
 
 def test_service_with_zero_replicas_updates_without_canary(cluster: Simulation) -> None:
@@ -345,10 +360,10 @@ def test_draining_nodes_does_not_approve_the_canary_of_a_global_service(cluster:
     assert (running_images(cluster), update_state(cluster)) == (["web:1", "web:1", "web:2"], "paused")
 
 
-def test_global_service_no_larger_than_its_canary_needs_no_approval(cluster: Simulation) -> None:
+def test_global_service_no_larger_than_its_canary_keeps_one_task_until_approval(cluster: Simulation) -> None:
     specs = (replace(spec(image, tasks=3), mode=ServiceMode(global_=Global())) for image in ("web:1", "web:2"))
     deploy_versions(cluster, *specs)
-    assert (running_images(cluster), update_state(cluster)) == (["web:2"] * 3, "completed")
+    assert (running_images(cluster), update_state(cluster)) == (["web:1", "web:2", "web:2"], "paused")
 
 
 def test_quiet_period_ends_if_the_canary_is_a_task_from_before_the_update(cluster: Simulation) -> None:

@@ -56,8 +56,8 @@ from manager.state.services.policy import active_update_policy, has_inferred_ord
 from manager.state.services.port_claims import renew_port_claim
 from manager.state.services.update_order import expected_update_order
 from manager.state.status.problems import find_restore_error
-from manager.state.tasks.canary import awaits_approval, is_update_paused
-from manager.state.tasks.slots import IdGenerator, has_job_mode, should_task_run
+from manager.state.tasks.canary import awaits_approval, is_update_paused, keeps_approved_slot
+from manager.state.tasks.slots import IdGenerator, group_by_slot, has_job_mode, should_task_run
 from manager.state.tasks.specs import (
     changes_target_port,
     host_mode_ports,
@@ -503,6 +503,8 @@ def _with_restarts(view: StoreView, step: DeployPlanStep, old: Service, new: Ser
     expected = expected_update_order(view, new)
     previous = expected_update_order(view, old).order
     canaries = new.spec.canary.tasks if new.canary_state and new.spec.canary else 0
+    if keeps_approved_slot(new):
+        canaries = min(canaries, len(group_by_slot(tasks)) - 1)
     return replace(
         step,
         restarts=restarts,

@@ -9,7 +9,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from common.model import Service, Task, UpdateStatus
+from common.model import Service, ServiceSpec, Task, UpdateStatus
 from common.model.service import CanaryState
 from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
@@ -42,8 +42,8 @@ def _start_canary(view: StoreView, before: Service, after: Service, old_version:
         or not is_version_outdated(after, old_version)
     ):
         return None
-    # Skip a canary that would cover every task. This is checked only here, so that a later scale-down cannot approve it.
-    if has_no_task_to_spare(view, after):
+    # This is checked only here, so that a later scale-down cannot approve the canary.
+    if declares_one_replica(after.spec):
         return None
     unapproved = {before.spec_version.index} - {old_version}
     if before.canary_state:
@@ -57,14 +57,13 @@ def _start_canary(view: StoreView, before: Service, after: Service, old_version:
     )
 
 
-def has_no_task_to_spare(view: StoreView, service: Service) -> bool:
-    """Return whether the service's canaries would be all of its tasks."""
-    if service.spec.canary is None:
-        return False
-    count = desired_replicas(service.spec.mode)
-    if count is None:
-        count = len(group_by_slot(filter(should_task_run, view.find(Task, "service", service.id))))
-    return 0 < count <= service.spec.canary.tasks
+def declares_one_replica(spec: ServiceSpec) -> bool:
+    """Return whether the service is meant to run a single task, so that it has none to spare for a canary.
+
+    The current count of an autoscaled or global service does not matter: the load or a drain must not approve an update.
+    """
+    most_replicas = spec.autoscale.max if spec.autoscale else desired_replicas(spec.mode)
+    return most_replicas == 1
 
 
 def keeps_approved_slot(service: Service) -> bool:
