@@ -84,6 +84,9 @@ def test_registry_names_work_while_a_project_publishes_port_5000(
     wait_for_page(shoald, "http://localhost:5000/", "version 1")
 
     assert shoald.shoal("stack", "rm", "shop").returncode == 0
+    record = shoald.root / "foreign-ports" / "5000"
+    until(record.exists, "the registry has left the port to the project")
+    record.unlink()
     wait_for_page(shoald, "http://localhost:5000/v2/tool/tags/list", '"tags":["1"]')
 
 

@@ -51,7 +51,8 @@ class LoopbackListener:
     """Takes the port whenever it is free, unless it belongs to another program.
 
     `is_assigned(port)` keeps the registry off a service's port between two of its tasks, so that requests for a crashing application
-    never reach the registry.
+    never reach the registry. The default port stays the application's even after its removal, because a reverse proxy on the host
+    may still forward public requests to it.
     """
 
     def __init__(
@@ -76,7 +77,7 @@ class LoopbackListener:
         has_conflict = False
         for host in self._hosts:
             if self._sockets.is_published(self._port) or self._is_assigned(self._port):
-                self._sockets.yield_port(self._port)
+                self._sockets.give_up_port(self._port)
                 break
             if self._sockets.is_foreign(self._port):
                 has_conflict = True

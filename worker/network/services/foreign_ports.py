@@ -94,7 +94,7 @@ class ForeignPorts:
             return
         now = time.monotonic()
         if now - self._conflict_times.setdefault(port, now) >= MIN_CONFLICT_DURATION:
-            self._add(port)
+            self.leave_port(port)
 
     def load_holds(self) -> None:
         now = seconds_since_boot()
@@ -213,7 +213,7 @@ class ForeignPorts:
         async with self._scan_lock:
             roots = await asyncio.to_thread(find_docker_roots, host)
             for port in await asyncio.to_thread(self._read_new_containers, roots):
-                self._add(port)
+                self.leave_port(port)
         return bool(roots)
 
     async def rescan_docker(self) -> None:
@@ -232,7 +232,8 @@ class ForeignPorts:
                 self._scanned.add(file)
         return ports
 
-    def _add(self, port: int) -> None:
+    def leave_port(self, port: int) -> None:
+        """Record that the port belongs to another program, if it is an optional one."""
         if port not in self._optional or port in self:
             return
         try:

@@ -38,6 +38,12 @@ class RegistrySockets:
         if self._foreign is not None:
             self._foreign.record_bind_result(port, is_in_use=is_in_use)
 
+    def give_up_port(self, port: int) -> None:
+        """Release the port to the container or service that publishes it. The default port is not taken again."""
+        self.yield_port(port)
+        if self._foreign is not None:
+            self._foreign.leave_port(port)
+
     def is_listening(self, address: str, port: int) -> bool:
         return address in self._listeners.get(port, {})
 

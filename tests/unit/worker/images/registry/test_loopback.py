@@ -21,6 +21,7 @@ from worker.images.distribution.endpoints import registry_endpoints
 from worker.images.distribution.transport import RegistryEndpointClient, RegistryTransport
 from worker.images.registry.loopback import LoopbackListener, is_port_assigned
 from worker.images.registry.server import serve_registry
+from worker.network.services.foreign_ports import ForeignPorts
 from worker.network.services.registry_sockets import RegistrySockets
 
 
@@ -92,6 +93,30 @@ async def test_registry_listens_only_while_the_port_is_free() -> None:
         socket.create_server(("127.0.0.1", port)).close()
         assert sockets.conflicts == set()
         owners.clear()
+
+
+@pytest.mark.parametrize("is_service", [False, True])
+async def test_registry_never_takes_its_default_port_back(tmp_path: Path, is_service: bool) -> None:
+    port = free_port()
+    published = set[int]()
+    assigned = set[int]()
+    owners = assigned if is_service else published
+
+    async def listens_after_daemon_start() -> bool:
+        foreign = ForeignPorts(tmp_path, [port], published.__contains__, lambda _: None)
+        sockets = RegistrySockets(published.__contains__, foreign)
+        address = ListenAddress(("127.0.0.1",), port)
+        await LoopbackListener(web.Server(echo_caller), address, sockets, assigned.__contains__).reconcile()
+        return sockets.yield_port(port)
+
+    assert await listens_after_daemon_start()
+    owners.add(port)
+    assert not await listens_after_daemon_start()
+    owners.clear()
+    assert not await listens_after_daemon_start()
+
+    (tmp_path / str(port)).unlink()
+    assert await listens_after_daemon_start()
 
 
 @pytest.mark.parametrize(
