@@ -62,7 +62,7 @@ def detect_notification_format(url: URL) -> str:
     host, path = url.host or "", url.path
     if url.scheme in ("smtp", "smtps"):
         return MAIL
-    if host == "hooks.slack.com" or _MATTERMOST_WEBHOOK_PATH.fullmatch(path) or _is_discord(url):
+    if host == "hooks.slack.com" or _MATTERMOST_WEBHOOK_PATH.fullmatch(path) or _is_discord(url) or is_teams(url):
         return SLACK
     return NTFY if host == "ntfy.sh" else WEBHOOK
 
@@ -130,3 +130,8 @@ def _check_mail(target: NotificationDestination) -> None:
 def _is_discord(url: URL) -> bool:
     is_discord_host = f".{url.host}".endswith((".discord.com", ".discordapp.com"))  # its test versions have subdomains
     return is_discord_host and _DISCORD_WEBHOOK_PATH.fullmatch(url.path) is not None
+
+
+def is_teams(url: URL) -> bool:
+    """Return whether the URL belongs to a workflow of Microsoft Teams, or to one of its older connectors."""
+    return (url.host or "").endswith((".api.powerplatform.com", ".webhook.office.com"))

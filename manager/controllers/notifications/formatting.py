@@ -22,7 +22,7 @@ from common.model import Alert
 from common.model.base import Spec
 from common.text.commits import format_commit
 from common.web.service_routes import is_localhost_name
-from manager.controllers.notifications.destination import NTFY, SLACK, NotificationDestination
+from manager.controllers.notifications.destination import NTFY, SLACK, NotificationDestination, is_teams
 
 MAX_LISTED_ALERTS = 5
 _MAX_LISTED_ADDRESSES = 5
@@ -157,6 +157,8 @@ def _single_line(text: str, max_length: int = 300) -> str:
 
 def build_webhook_request(format_name: str, target: NotificationDestination, message: Notification) -> tuple[URL, Any]:
     """Return the URL and the JSON payload to post."""
+    if format_name == SLACK and is_teams(target.url):
+        return target.url, _build_teams_message(message)
     if format_name == SLACK:
         return target.url, {"text": _format_chat(message)}
     if format_name == NTFY:
@@ -168,6 +170,15 @@ def _format_chat(message: Notification) -> str:
     text = message.text.translate(_CHAT_ESCAPES)
     text = text if len(text) <= _MAX_CHAT_LENGTH else text[: _MAX_CHAT_LENGTH - 1] + "…"
     return f"Shoal notification from {_single_line(message.node).translate(_CHAT_ESCAPES)}:\n```\n{text}\n```"
+
+
+def _build_teams_message(message: Notification) -> dict[str, Any]:
+    """Build an Adaptive Card, because a Teams workflow accepts and then discards any other payload. A TextRun has no markup."""
+    lines = [f"Shoal notification from {_single_line(message.node)}:", *message.text.splitlines()]
+    blocks = [{"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in lines]
+    card = {"type": "AdaptiveCard", "version": "1.2", "body": blocks}
+    attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
+    return {"type": "message", "attachments": [attachment]}
 
 
 def _build_ntfy_request(url: URL, message: Notification) -> tuple[URL, dict[str, Any]]:

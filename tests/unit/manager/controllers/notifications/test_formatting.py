@@ -160,3 +160,27 @@ def test_query_of_the_address_is_sent(address: str, requested: str) -> None:
     url, _ = build_webhook_request(form, target, _message("x"))
     assert str(url) == requested
     assert "?" not in display_address(target)
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "https://a1.b2.environment.api.powerplatform.com:443/powerautomate/automations/direct/workflows/c3?sig=x",
+        "https://example.webhook.office.com/webhookb2/a1",
+    ],
+)
+def test_teams_gets_an_adaptive_card_unless_the_user_asks_for_json(address: str) -> None:
+    message = _message("[web](https://example.com) is down")
+    target, form = validate_destination(NotificationDestination(address=address), "")
+    url, body = build_webhook_request(form, target, message)
+
+    assert url == target.url
+    assert body["type"] == "message"
+    (attachment,) = body["attachments"]
+    assert attachment["contentType"] == "application/vnd.microsoft.card.adaptive"
+    assert attachment["content"]["type"] == "AdaptiveCard"
+    runs = [run for block in attachment["content"]["body"] for run in block["inlines"]]
+    assert {"type": "TextRun", "text": "[web](https://example.com) is down"} in runs
+
+    target, form = validate_destination(NotificationDestination(address=address), "webhook")
+    assert build_webhook_request(form, target, message) == (target.url, message)
