@@ -89,7 +89,11 @@ from manager.validation.sidecars import check_confined_version, check_sidecar_gr
 from manager.validation.slot_pins import check_data_placement
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
 from manager.validation.volume_hooks import check_hooks_can_run
-from manager.validation.web import check_hostname_list_supported, check_web_routes_unclaimed
+from manager.validation.web import (
+    check_hostname_list_supported,
+    check_proxies_support_routes,
+    check_web_routes_unclaimed,
+)
 
 
 def _admit_spec(
@@ -144,6 +148,7 @@ def _admit_spec(
     check_published_ports(view, spec, service_id)
     check_web_routes_unclaimed(view, spec, old, service_id)
     check_hostname_list_supported(view, spec, old)
+    check_proxies_support_routes(view, spec, old)
     check_new_fields_supported(view, spec, old)
     check_ignored_settings(view, spec, old)
     check_service_limits(view, spec, old, service_id)

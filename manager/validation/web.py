@@ -9,8 +9,9 @@ from urllib.parse import urlsplit
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.errors import InvalidArgument
-from common.model import Service, ServiceSpec, WebRoute
+from common.model import Node, Service, ServiceSpec, WebRoute
 from common.specs.route_checks import check_web_route
+from common.web.haproxy_support import describe_unsupported_setting
 from common.web.hostname_lists import find_listing_route
 from common.web.service_routes import (
     closed_traefik_paths,
@@ -20,7 +21,7 @@ from common.web.service_routes import (
     routes_from_labels,
 )
 from manager.state.cluster_version import check_cluster_version
-from manager.state.lookup import redact_if_hidden
+from manager.state.lookup import node_name, redact_if_hidden
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.web.dashboard_domain import list_proxy_ports
 from manager.store.base import StoreView
@@ -80,6 +81,24 @@ def _is_url_of(url: str, hosts: Collection[str]) -> bool:
 def check_hostname_list_supported(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
     if find_listing_route(spec) and not find_listing_route(old):
         check_cluster_version(view, "0.9.0", "hostnames_from")
+
+
+def check_proxies_support_routes(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
+    """Raise InvalidArgument if a node's HAProxy would disable a route of `spec`, unless it has already disabled it in `old`."""
+    routes = [route for route in explicit_web_routes(spec) if route.login or route.max_body]
+    if not routes:
+        return
+
+    deployed = explicit_web_routes(old)
+    for node in view.all(Node):
+        version = node.description.haproxy_version
+        if not version or node.status.state == "down":
+            continue
+        disabled = {route.host_path for route in deployed if describe_unsupported_setting(route, version)}
+        for route in routes:
+            cause = describe_unsupported_setting(route, version, f"node {node_name(node)}")
+            if cause and route.host_path not in disabled:
+                raise InvalidArgument(f"route {route.host_path}: {cause}, or remove the setting")
 
 
 def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceSpec, service_id: str) -> None:

@@ -19,12 +19,13 @@ from common.aio.supervise import describe_failure
 from common.limits import MAX_ERROR_PAGE_SIZE
 from common.model.web import TLS_OFF, TLS_PASSTHROUGH, WebRoute
 from common.protocol.wire import ServiceEndpoint
+from common.web.haproxy_support import describe_unsupported_setting
 from worker.proxy import quoting
 from worker.proxy.configuration import render_haproxy_files
 from worker.proxy.layout import CONFIG_FILE
 from worker.proxy.plan import ProxyConfigPlan, basic_auth_userlist_id
 from worker.proxy.sites import ProxySite, ServiceBackendPool, TaskWeights, build_proxy_sites, compute_task_weights
-from worker.proxy.version import HAProxyVersion, describe_unsupported_setting
+from worker.proxy.version import HAProxyVersion
 
 ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")

@@ -1,4 +1,4 @@
-"""Determines the installed HAProxy's version, and which route settings it supports."""
+"""Determines the installed HAProxy's version."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import subprocess
 from typing import NamedTuple
 
 from common.errors import Unavailable
-from common.model import WebRoute
+from common.web.haproxy_support import FULL_SUPPORT_HAPROXY
 
 PROGRAM = "haproxy"
 _QUERY_TIMEOUT = 30.0  # seconds
@@ -25,7 +25,7 @@ class HAProxyVersion(NamedTuple):
 
 
 MIN_VERSION = HAProxyVersion(2, 4)
-FULL_SUPPORT_VERSION = HAProxyVersion(2, 6)  # has Lua filters, and an HTTP client that can connect to a UNIX socket
+FULL_SUPPORT_VERSION = HAProxyVersion(*FULL_SUPPORT_HAPROXY)
 _versions: dict[tuple[str, int], HAProxyVersion] = {}  # by executable and its change time
 
 
@@ -50,11 +50,3 @@ def _query_version(path: str) -> HAProxyVersion:
     if match := re.search(r"Proxy version (\d+)\.(\d+)", result.stdout):
         return HAProxyVersion(int(match[1]), int(match[2]))
     raise Unavailable(f"`{path} -v` reported no version: {result.stderr.strip() or 'reinstall HAProxy'}")
-
-
-def describe_unsupported_setting(route: WebRoute, version: HAProxyVersion) -> str:
-    """Return why this version of HAProxy cannot serve the route, or "" if it can."""
-    setting = "forward_auth" if route.login else "max_body" if route.max_body else ""
-    if setting and version < FULL_SUPPORT_VERSION:
-        return f"{setting} requires HAProxy {FULL_SUPPORT_VERSION} or later, but the node has {version}: upgrade it"
-    return ""
