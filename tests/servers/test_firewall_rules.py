@@ -105,7 +105,9 @@ def test_every_form_of_ufw_rule_is_translated_once_and_removed(host: Host) -> No
     ):
         host.run("sh", "-ec", f"ufw {rule}")
     original = host.run("sh", "-ec", firewall.dump)
-    assert "--ctorigdstport 8080 -j DROP" in set_up_firewall(host, "--yes")
+    commands = set_up_firewall(host, "--yes")
+    assert "--ctorigdstport 8080 -j DROP" in commands
+    assert commands.count("--ctorigdstport 2222 -m recent --update --seconds 30 --hitcount 6") == 2
     assert set_up_firewall(host) == "Nothing to do.\n"
     set_up_firewall(host, "--remove", "--yes")
     assert host.run("sh", "-ec", firewall.dump) == original

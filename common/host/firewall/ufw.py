@@ -25,6 +25,7 @@ UFW_RULE_CHAINS = ("ufw-user-input", "ufw6-user-input")
 _PORT_RULE = re.compile(r"^ufw \w+ (?:log\S* )?(\d+(?:/\w+)?)(?: comment '(.*)')?$", re.MULTILINE)
 _DENY_TARGETS = ("DROP", "REJECT")
 _ALLOW_TARGETS = ("ACCEPT", "ufw-user-limit-accept", "ufw6-user-limit-accept")
+_RATE_LIMIT_TARGETS = ("ufw-user-limit", "ufw6-user-limit")  # `ufw limit` adds such a rule before its allow rule
 _LOCK_FILE = "/run/ufw.lock"  # every ufw command holds it
 _LOCK_TIMEOUT = 60  # seconds
 _LOCK_POLL_INTERVAL = 0.1  # seconds
@@ -91,9 +92,9 @@ def _plan_changes(config: FirewallConfig, tables: Sequence[FilterTable]) -> Iter
             yield _Change(commands, f"ufw's denial after Shoal's rule for port {port}")
 
 
-def _list_ufw_rules(table: FilterTable) -> list[IptablesRule]:
+def _list_ufw_rules(table: FilterTable, denials: Sequence[str] = _DENY_TARGETS) -> list[IptablesRule]:
     rules = [parse_rule(text) for chain in UFW_RULE_CHAINS for text in table.chains.get(chain, [])]
-    return [rule for rule in rules if rule.target in (*_ALLOW_TARGETS, *_DENY_TARGETS)]
+    return [rule for rule in rules if rule.target in (*_ALLOW_TARGETS, *denials)]
 
 
 def _precedes_denial(port: PortRange, rules: Sequence[IptablesRule]) -> bool:
@@ -122,15 +123,17 @@ def translate_ufw_rules(config: FirewallConfig, table: FilterTable, tables: Sequ
     """
     if not config.enabled:
         return []
-    rules = _list_ufw_rules(table)
+    rules = _list_ufw_rules(table, (*_DENY_TARGETS, *_RATE_LIMIT_TARGETS))
     if config.restricted_ports is not None and table.find_default_denial("INPUT") is not None:
         rules += _list_default_denials(tables)
 
-    denials = [rule for rule in rules if rule.target in _DENY_TARGETS]
+    denials = [rule for rule in rules if rule.target not in _ALLOW_TARGETS]
     translated: list[str] = []
     for rule in rules:
         if rule.target in _DENY_TARGETS:
             translated += _translate_rule(denials.pop(0), rule.target)
+        elif rule.target in _RATE_LIMIT_TARGETS:
+            translated += _translate_rate_limit(denials.pop(0), table.tool)
         elif config.outbound_only:
             translated += _translate_rule(rule, "ACCEPT")
         elif any(_have_common_ports(rule, later) for later in denials):
@@ -152,19 +155,34 @@ def _have_common_ports(first: IptablesRule, second: IptablesRule) -> bool:
 
 
 def _translate_rule(rule: IptablesRule, target: str) -> Iterator[str]:
+    if "reject-with" in rule.options:
+        target += f" --reject-with {rule.options['reject-with']}"
+    return (f"{matches}-j {target}" for matches in _translate_matches(rule))
+
+
+def _translate_rate_limit(rule: IptablesRule, tool: str) -> Iterator[str]:
+    """Count new connections in ufw's own list of sources. A jump to ufw's chain would keep ufw from deleting that chain."""
+    options = rule.options
+    sources = f"--name {options['name']} --mask {options['mask']} --rsource"
+    rate = f"--seconds {options['seconds']} --hitcount {options['hitcount']}"
+    response = "icmp6-port-unreachable" if tool == "ip6tables" else "icmp-port-unreachable"
+    for matches in _translate_matches(rule, state="--ctstate NEW "):
+        yield f"{matches}-m recent --set {sources}"
+        yield f"{matches}-m recent --update {rate} {sources} -j REJECT --reject-with {response}"
+
+
+def _translate_matches(rule: IptablesRule, state: str = "") -> Iterator[str]:
+    """Yield the rule's conditions for each of its port ranges. Each is empty or ends with a space."""
     options = rule.options
     matches = "".join(f"-{name} {options[name]} " for name in ("s", "i", "p") if name in options)
-    if "reject-with" in options:
-        target += f" --reject-with {options['reject-with']}"
-
     address = f"--ctorigdst {_format_network(options['d'])} " if "d" in options else ""
     source_ports = [f"--ctorigsrcport {_format_ports(ports)} " for ports in rule.list_ports("sport")]
     published_ports = [f"--ctorigdstport {_format_ports(ports)} " for ports in rule.list_ports()]
     for source_port, published_port in product(source_ports or [""], published_ports or [""]):
-        if original := address + source_port + published_port:
-            yield f"{matches}-m conntrack {original}-j {target}"
+        if connection := state + address + source_port + published_port:
+            yield f"{matches}-m conntrack {connection}"
         else:
-            yield f"{matches}-j {target}"
+            yield matches
 
 
 def _format_network(network: str) -> str:

@@ -69,7 +69,7 @@ def _describe_ufw_differences(withheld: WithheldChanges) -> Iterator[str]:
 
 def _describe_ufw_rule(translated: str) -> str:
     rule = parse_rule(translated)
-    action = _UFW_ACTIONS.get(rule.target, "allow")
+    action = "limit" if "-m recent" in translated else _UFW_ACTIONS.get(rule.target, "allow")
     conditions = {word: rule.options[name] for name, word in _UFW_CONDITIONS if name in rule.options}
     if conditions.keys() == {"port", "proto"}:
         return f"{action} {conditions['port']}/{conditions['proto']}"

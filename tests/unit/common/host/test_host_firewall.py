@@ -53,6 +53,26 @@ def test_port_stays_restricted_while_its_allow_list_is_empty(rules: list[str]) -
     assert OPEN_443 in sync.plan_enable([]).commands
 
 
+def test_rate_limit_applies_to_a_published_port_except_for_sources_that_an_earlier_rule_allows() -> None:
+    new_connection = "-p tcp -m tcp --dport 2222 -m conntrack --ctstate NEW"
+    count = "-m recent --set --name DEFAULT --mask 255.255.255.255 --rsource"
+    exceeds = "-m recent --update --seconds 30 --hitcount 6 --name DEFAULT --mask 255.255.255.255 --rsource"
+    listed = [
+        "-s 192.0.2.1/32 -j ACCEPT",
+        f"{new_connection} {count}",
+        f"{new_connection} {exceeds} -j ufw-user-limit",
+        "-p tcp -m tcp --dport 2222 -j ufw-user-limit-accept",
+    ]
+    table = FilterTable("iptables", UFW_CHAINS + "".join(f"-A ufw-user-input {rule}\n" for rule in listed))
+
+    published = "-p tcp -m conntrack --ctstate NEW --ctorigdstport 2222"
+    assert ufw.translate_ufw_rules(config.FirewallConfig(enabled=True), table, [table]) == [
+        "-s 192.0.2.1/32 -j RETURN",
+        f"{published} {count}",
+        f"{published} {exceeds} -j REJECT --reject-with icmp-port-unreachable",
+    ]
+
+
 def test_trusted_address_restricts_no_port(rules: list[str]) -> None:
     rules += ["-s 192.0.2.1/32 -j ACCEPT", "-s 192.0.2.2/32 -p tcp -m multiport --dports 1:65535 -j ACCEPT"]
     sync.enable(["443/tcp"])
