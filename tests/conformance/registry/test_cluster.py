@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from common.protocol import registry_api
+from manager.loops.images.blob_replication import BlobReplicationLoop
 from tests.harness.registry_client import RegistryClient, digest_of, registry_client
 from tests.harness.registry_node import RegistryGroup, registry_group
 from tests.harness.wait import eventually
@@ -59,8 +60,8 @@ async def test_blobs_are_rereplicated_after_node_loss(group: RegistryGroup, clie
     await eventually(lambda: node_has_blob(group, "b") and node_has_blob(group, "c"))
     await eventually(lambda: group.holders(DIGEST) == ["b", "c"])
     await group.set_state("a", "ready")
-    await asyncio.sleep(0)
     assert group.holders(DIGEST) == ["b", "c"]
+    assert BlobReplicationLoop().reconcile(group.store.view(), DIGEST) == [], "the returned node gets no replica"
 
 
 async def test_push_does_not_wait_for_down_nodes(group: RegistryGroup, clients: dict[str, RegistryClient]) -> None:

@@ -202,7 +202,7 @@ def _use_secrets(shoald: Daemon, services: Services, directory: Path) -> list[st
     )
     (directory / "value").write_text(secret_marker("build"))
     failed = shoald.shoal("build", "--secret", f"id=a,src={directory}/value", str(directory))
-    assert "3" in failed.stderr
+    assert "exit 3' returned a non-zero code: 3" in failed.stderr
     (directory / "Dockerfile").write_text(f"FROM busybox\nADD http://me:{secret_marker('git')}@127.0.0.1:1/x.git /x\n")
     failed_fetch = shoald.shoal("build", str(directory))
     unreachable = shoald.docker_result("pull", "localhost:5000/corp/app:1")
