@@ -1,7 +1,9 @@
 """Recognizes a failed job that does not concern a stack's application, such as a test that was run from another compose file.
 
-Each project except the main one (manager/state/main_project.py) is *secondary*. In a stack without a main project, only those that
-have ended are, provided that another one has not.
+1. If the stack has a main project (manager/state/main_project.py), all its other projects are *secondary*.
+2. Otherwise, a project is secondary if it has ended while another project is still running.
+
+A project has ended once each of its services is stopped or has finished.
 """
 
 from __future__ import annotations

@@ -269,7 +269,8 @@ class BackupOperations:
 
     def _mark_initialized(self, target: Target) -> Target:
         initialized = replace(target, initialized=True)
-        if not target.initialized if target.shared else initialized != self.targets.find(target.name):
+        known = target if target.shared else self.targets.find(target.name)
+        if initialized != known:
             self.targets.save(initialized)
         return initialized
 
