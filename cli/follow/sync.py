@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.clock import PollTimer
@@ -33,10 +33,17 @@ def describe_build_outcome(build: BuildJson) -> str:
 
 
 def request_poll(
-    client: DaemonClient, stack: str, *, force: bool, approve: bool = False, yes: bool = False
+    client: DaemonClient,
+    stack: str,
+    *,
+    force: bool,
+    approve: bool = False,
+    yes: bool = False,
+    accept_host_key: bool = False,
 ) -> BuildJson | None:
     """Return the build of the latest commit, or None if an earlier release deployed that commit. Raises CliError."""
-    requested: SyncRequestedJson = client.post(stack_api_path(stack, "sync"), force=force, approve=approve, yes=yes)
+    query: dict[str, Any] = {"force": force, "approve": approve, "yes": yes, "accept-host-key": accept_host_key or None}
+    requested: SyncRequestedJson = client.post(stack_api_path(stack, "sync"), **query)
     if yes:
         _report_confirmation(stack, requested.get("ConfirmedCommit", ""))
 

@@ -12,10 +12,7 @@ from common.model.stack import RevisionSource
 REPOSITORY_PATH = "/shoal/v1/repository"
 REPOSITORY_DEPLOY_PATH = "/shoal/v1/repository/deploy"  # also on the managers' port, for the leader
 
-CHANGED_HOST_KEY_ADVICE = (
-    "if this is expected, run `shoal stack follow --stop STACK`, and follow the repository again "
-    "with all its flags, including any --user or --admin"
-)
+CHANGED_HOST_KEY_ADVICE = "if this is expected, run `shoal stack sync --accept-host-key`"
 
 
 class PollRepositoryRequest(Spec, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ from manager.findings.finding import DeployProblem, DeployProblemKind, Finding, 
 from manager.findings.overdue import describe_last_git_poll
 from manager.stacks.gitops.builds import find_blocked_commit, find_failing_build
 from manager.stacks.gitops.follow_user import has_lost_user
+from manager.stacks.gitops.gitops import has_changed_host_key
 from manager.stacks.history.deploy_history import find_latest_deploy
 from manager.stacks.revisions import find_stack
 from manager.state.access.admin_command import advise_admin_command, format_admin_command
@@ -37,7 +38,7 @@ def _sync_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
         cause = stack.sync_error.replace(f": {CHANGED_HOST_KEY_ADVICE}", "")
         text = f"stack {name} cannot poll its repository: {cause}{describe_last_git_poll(view, stack.id)}"
         remedy = _describe_poll_remedy(stack)
-        problem = None if _has_changed_host_key(stack) else DeployProblem(DeployProblemKind.POLL_FAILED)
+        problem = None if has_changed_host_key(stack) else DeployProblem(DeployProblemKind.POLL_FAILED)
         yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, f"{STACK_ALERT_PREFIX}{name}", problem)
 
     if build := find_failing_build(stack):
@@ -66,17 +67,11 @@ def _find_admin_command(view: StoreView, stack: Stack, build: StackBuild) -> str
     return format_admin_command(view, stack) if build.error_code == ErrorCode.FORBIDDEN else ""
 
 
-def _has_changed_host_key(stack: Stack) -> bool:
-    return CHANGED_HOST_KEY_ADVICE in stack.sync_error
-
-
 def _describe_poll_remedy(stack: Stack) -> str:
     name = stack.spec.name
-    if not _has_changed_host_key(stack):
-        return f"once it is accessible, run `shoal stack sync {name}`"
-
-    user = f"--user {stack.follow.user} and " if stack.follow and stack.follow.user else ""
-    return f"if this is expected, run `shoal stack follow --stop {name}`, and follow it again with {user}all its flags"
+    if has_changed_host_key(stack):
+        return f"if this is expected, run `shoal stack sync --accept-host-key {name}`"
+    return f"once it is accessible, run `shoal stack sync {name}`"
 
 
 def _describe_sync_remedy(view: StoreView, stack: Stack, build: StackBuild) -> str:

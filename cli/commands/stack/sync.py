@@ -20,13 +20,16 @@ from cli.stack.watch.status import warn_about_unreachable_services
 
 
 @click.command(cls=ShoalCommand, usage="[STACK]", examples=["git push && shoal stack sync", "shoal stack sync -d shop"])
+@click.option("--accept-host-key", is_flag=True, help="Trust the changed SSH host key of the repository's server")
 @click.option("--approve", is_flag=True, help="Accept the changes of deploy users, so that commits have the admin role")
 @click.option("-d", "--detach", is_flag=True, help="Return once the build is queued")
 @click.option("--force", is_flag=True, help="Deploy the latest commit even if it was deployed before")
 @click.option("-y", "--yes", is_flag=True, help="Deploy the commit that a check has blocked")
 @stack_argument()
 @click.pass_obj
-def sync(session: CliSession, approve: bool, detach: bool, force: bool, yes: bool, name: str) -> None:
+def sync(
+    session: CliSession, accept_host_key: bool, approve: bool, detach: bool, force: bool, yes: bool, name: str
+) -> None:
     """Shows the log of the latest commit's build, and waits for the services like `shoal up --wait`.
 
     Retries a commit that failed to build, and deploys a commit again if the stored variables have changed. Ctrl-C leaves the build
@@ -35,7 +38,7 @@ def sync(session: CliSession, approve: bool, detach: bool, force: bool, yes: boo
     announce_remote_target(session, "Stack", name)
     client = session.client
     started_at = client.clock.monotonic()
-    build = request_poll(client, name, force=force, approve=approve, yes=yes)
+    build = request_poll(client, name, force=force, approve=approve, yes=yes, accept_host_key=accept_host_key)
     if build is None:
         echo(f"Stack {name} has no new commit")
     elif build["Status"] == "deployed" and build["Outcome"] == "failed" and not detach:

@@ -21,7 +21,7 @@ from manager.api.base import Endpoints
 from manager.api.stacks.stacks import PATH, revision_author
 from manager.stacks.gitops.build_log import BuildLog
 from manager.stacks.gitops.builds import cancel_build_for_user, confirm_commit, find_blocked_commit
-from manager.stacks.gitops.gitops import has_corrected_inputs, require_followed_stack
+from manager.stacks.gitops.gitops import forget_changed_host_key, has_corrected_inputs, require_followed_stack
 from manager.stacks.gitops.review import check_review_current, describe_review
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.revisions import find_stack
@@ -48,17 +48,23 @@ class StackBuildsApi(Endpoints):
 
         With `force` or corrected inputs, a commit that is already deployed is deployed again. With `approve`, an admin accepts
         the changes that deploy users have made so far. With `yes`, the commit that is blocked now is built again, and no check stops it.
+        With `accept-host-key`, an admin accepts the repository's changed SSH host key.
         """
         name = request.match_info["name"]
         check_stack_access(name, caller.current_caller())
         force = http.query_bool(request, "force")
         approve = http.query_bool(request, "approve")
         yes = http.query_bool(request, "yes")
+        accepts_host_key = http.query_bool(request, "accept-host-key")
+        if accepts_host_key and caller.current_caller().role != caller.ADMIN:
+            raise Forbidden(f"only an admin can accept a new SSH host key for stack {name}", ("stack", name))
         if approve and caller.current_caller().role != caller.ADMIN:
             raise Forbidden(f"only an admin can approve the changes to stack {name}", ("stack", name))
 
         def build(view: StoreView) -> tuple[Sequence[Change], SyncRequestedJson]:
             stack = require_followed_stack(view, name)
+            if accepts_host_key:
+                stack = forget_changed_host_key(stack)
             return _request_poll(view, stack, force=force, approve=approve, yes=yes)
 
         return http.json_response(await self._context.transact(build))

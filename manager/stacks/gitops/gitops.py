@@ -23,7 +23,7 @@ from common.model import (
     StackVariables,
 )
 from common.model.stack import BUILDING, DEPLOYED, FAILED
-from common.protocol.gitops_api import DeployCommitRequest, PollRepositoryRequest
+from common.protocol.gitops_api import CHANGED_HOST_KEY_ADVICE, DeployCommitRequest, PollRepositoryRequest
 from common.revision_notes import COMMIT_NOTE_PREFIX
 from common.text.commits import format_commit
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
@@ -121,6 +121,21 @@ def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:
     stack = cancel_build(require_followed_stack(view, name), "the stack stopped following the repository", view.now)
     unsynced = replace(stack, follow=None, commit="", sync_error="", known_hosts="", credentials=b"", sealed_login=b"")
     return [PutObject(without_webhook(unsynced)) if stack.revisions else DeleteObject(stack)]
+
+
+def has_changed_host_key(stack: Stack) -> bool:
+    return CHANGED_HOST_KEY_ADVICE in stack.sync_error
+
+
+def forget_changed_host_key(stack: Stack) -> Stack:
+    """Return the stack without its SSH host keys, so that the next poll records the new one. Raises Conflict."""
+    name = stack.spec.name
+    if not has_changed_host_key(stack):
+        raise Conflict(
+            f"the last poll of stack {name} found no changed SSH host key: run `shoal stack sync {name}`",
+            ("stack", name),
+        )
+    return replace(stack, known_hosts="")
 
 
 def require_followed_stack(view: StoreView, name: str) -> Stack:

@@ -130,7 +130,7 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
     for number, key, hosts, message in (
         (2, b"another", response.known_hosts, "denied"),
         (3, b"", response.known_hosts, "requires an SSH key"),
-        (4, b"the key", "another host", "SSH host key of .* has changed.*--user"),
+        (4, b"the key", "another host", "SSH host key of .* has changed.*--accept-host-key"),
     ):
         with pytest.raises(InvalidArgument, match=message):
             await fetch_with_key(number, key, hosts)

@@ -113,8 +113,7 @@ def test_ssh_key_opens_a_private_repository(manager: Daemon, repository: GitRepo
         assert "SSH host key" in error
         assert "has changed" in error
 
-        succeed(manager, "stack", "follow", "--stop", "key")
-        succeed(manager, *follow, "--secret", "key")
+        succeed(manager, "stack", "sync", "--detach", "--accept-host-key", "key")
         assert sync_release(manager, "key") == "3"
 
     assert not files_containing(manager.directory, key.read_bytes().splitlines()[3])

@@ -377,18 +377,26 @@ async def test_confirmed_commit_keeps_its_role_and_survives_a_leader_change(
     assert (await manager.get(PATH))["CommitRole"]["Role"] == DEPLOY
 
 
-async def test_advice_for_a_changed_host_key_names_the_user_and_fits_into_status(
+async def test_accepting_a_changed_host_key_keeps_the_other_settings(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
-    await enable_sync(manager)
-    repository.error = Unavailable(f"the SSH host key of {URL} has changed: {CHANGED_HOST_KEY_ADVICE}")
+    accept = f"{PATH}/sync?accept-host-key=1"
+    await enable_sync(manager, Branch="release")
     await leader.poll()
-    stack = replace(leader.stack, follow=replace(leader.stack.follow, user="ci"))
+    before = leader.stack
+    assert (await manager.call("POST", accept))[0] == 409
 
-    (finding,) = stack_findings(manager.store.view(), stack)
+    repository.error = Unavailable(f"the SSH host key of {URL} has changed: {CHANGED_HOST_KEY_ADVICE}")
+    await leader.poll(60)
+    (finding,) = stack_findings(manager.store.view(), leader.stack)
     assert finding.text.endswith("has changed")
-    assert "`shoal stack follow --stop shop`, and follow it again with --user ci" in finding.remedy
-    assert len(finding.remedy) < 150
+    assert "`shoal stack sync --accept-host-key shop`" in finding.remedy
+
+    assert (await manager.call("POST", accept, None, forwarded_headers(ALICE)))[0] == 403
+    assert leader.stack.known_hosts == before.known_hosts != ""
+    await manager.post(accept, None)
+    assert leader.stack.known_hosts == ""
+    assert (leader.stack.follow, leader.stack.commit) == (before.follow, before.commit)
 
 
 async def test_strict_setting_neither_restricts_commits_nor_ends_with_an_approval(
