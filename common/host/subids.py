@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import grp
 import pwd
-from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -14,7 +13,6 @@ DEFAULT, DOCKER_REMAP_USER = "default", "dockremap"
 SUBID_COUNT = 1 << 16  # a container has the IDs 0 to 65535
 FALLBACK_SUBID = 0x70000000  # start of a range not assigned to users, services or other containers
 _FILES = Path("/etc/subuid"), Path("/etc/subgid")
-_INITIAL_UID_MAP = ["0", "0", "4294967295"]  # see user_namespaces(7)
 
 
 class Subids(NamedTuple):
@@ -63,12 +61,3 @@ def _first_range_start(file: Path, names: set[str]) -> int | None:
         if name in names and start.isdecimal() and count.isdecimal() and int(count) >= SUBID_COUNT:
             return int(start)
     return None
-
-
-@cache
-def is_in_user_namespace() -> bool:
-    """Return whether this process itself runs with subordinate IDs, as in an unprivileged LXC container."""
-    try:
-        return Path("/proc/self/uid_map").read_text().split() != _INITIAL_UID_MAP
-    except FileNotFoundError:  # the kernel has no user namespaces
-        return False

@@ -46,6 +46,7 @@ _LAZY_IMPORTS = (
     "manager.auth.ca.certificates",
     "manager.store.raft.log",
     "manager.store.raft.peers",
+    "worker.images.layer_jobs",
 )
 _PRELOADED_MODULES = ("shoal.daemon", "worker.daemon", "manager.daemon", *_CHILDREN, *_LAZY_IMPORTS)
 # a fork would ignore these

@@ -26,9 +26,9 @@ from common.projectfiles.listing import DIRECTORY, SYMLINK, encode_name, format_
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, Container
 from worker.engine.container.record import MountPoint
 from worker.images.containerpath import resolve_symlinks
-from worker.images.layer_io import read_chunks
 from worker.images.layout import translate_disk_full
 from worker.images.tar import tarformat
+from worker.images.tar.compression import read_chunks
 from worker.images.tar.extractor import split_tar_member_name
 from worker.images.tar.tarread import TarByteReader, read_tar_entries
 from worker.runtime.syscalls import open_directory

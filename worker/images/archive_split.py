@@ -14,8 +14,7 @@ from typing import Any
 from common.errors import InvalidArgument, TooLarge
 from common.limits import MAX_ARCHIVE_MEMBERS
 from worker.images.chunk_sinks import StreamDigest, write_blob
-from worker.images.layer_io import read_magic
-from worker.images.tar.compression import decompress
+from worker.images.tar.compression import decompress, read_magic
 from worker.images.tar.tarformat import FILE, HARD_LINK, SYMLINK, TarEntry
 from worker.images.tar.tarread import DataReader, TarByteReader, read_tar_entries
 

@@ -4,6 +4,8 @@ The result is one JSON line on stdout: {"ok": …} or {"error": code, "message":
 That stream is framed (worker/images/frames.py). So is the input of "put", if the job sets "frames".
 
 At worst, a malicious archive crashes this process. The process dies with the daemon.
+
+A small job's time is mostly this process's start, so modules that `cp` and `export` do not need are imported on demand.
 """
 
 from __future__ import annotations
@@ -13,76 +15,37 @@ import json
 import os
 import sys
 from collections.abc import Callable, Iterator
-from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from common.development import FREE_SPACE_HINT
 from common.errors import InvalidArgument, ShoalError
-from worker.images import archive_split, containerpath
+from worker.images import containerpath
 from worker.images.frames import SparseFrameEncoder, decode_sparse_frames
-from worker.images.job_types import (
-    CommitLayerJob,
-    CopyDirectoryJob,
-    ExportRootJob,
-    ExtractLayerJob,
-    FileJob,
-    GetArchiveJob,
-    PutArchiveJob,
-    RemovePathsJob,
-    SplitArchiveJob,
-    StatPathJob,
-    StreamingFileJob,
-)
-from worker.images.layer_io import (
-    extract_tar,
-    read_chunks,
-    read_growing_file,
-    read_magic,
-    unpack_and_store_layer,
-    unpack_layer,
-)
 from worker.images.rootview import open_container_root
-from worker.images.tar.compression import decompress
+from worker.images.tar.compression import decompress, read_chunks, read_magic
 from worker.images.tar.extractor import TarExtractOptions
 from worker.images.tar.packer import TarPacker, assemble_tar_stream
 from worker.images.tar.tarread import TarByteReader
 from worker.runtime.child_job import accept_job
 
+if TYPE_CHECKING:
+    from worker.images.job_types import (
+        ExportRootJob,
+        FileJob,
+        GetArchiveJob,
+        PutArchiveJob,
+        RemovePathsJob,
+        StatPathJob,
+        StreamingFileJob,
+    )
+
 _STDIN, _STDOUT = 0, 1
 
 
-def _extract_layer(job: ExtractLayerJob) -> Any:
-    options = TarExtractOptions(max_bytes=job["max_bytes"])
-    return unpack_and_store_layer(
-        read_chunks(_STDIN), Path(job["folder"]), Path(job["blob"]), options, job["form"], job.get("source")
-    )._asdict()
+def _run_layer_job(job: FileJob) -> Any:
+    from worker.images.layer_jobs import LAYER_JOBS
 
-
-def _extract_pulled_layer(job: ExtractLayerJob) -> Any:
-    options = TarExtractOptions(max_bytes=job["max_bytes"])
-    return unpack_layer(
-        read_growing_file(Path(job["blob"]), _STDIN), Path(job["folder"]), options, job["form"]
-    )._asdict()
-
-
-def _commit_layer(job: CommitLayerJob) -> Any:
-    chunks = assemble_tar_stream(TarPacker(whiteouts=True).pack_tree(_open_directory(job["upper"]), ""))
-    return unpack_and_store_layer(
-        chunks, Path(job["folder"]), Path(job["blob"]), TarExtractOptions(), job["form"]
-    )._asdict()
-
-
-def _split_archive(job: SplitArchiveJob) -> Any:
-    return archive_split.split_archive_into_files(read_chunks(_STDIN), Path(job["folder"]), job["max_bytes"])
-
-
-def _copy_directory(job: CopyDirectoryJob) -> Any:
-    """Copy a directory's contents into an empty directory. With `whole`, also copy the top directory's owner and mode."""
-    chunks = assemble_tar_stream(
-        TarPacker(sparse=True).pack_tree(_open_directory(job["path"]), "." if job["whole"] else "")
-    )
-    extract_tar(chunks, Path(job["folder"]), TarExtractOptions(whiteouts=False), create=False)
-    return None
+    return LAYER_JOBS[job["do"]](job)
 
 
 def _stat_path(job: StatPathJob) -> Any:
@@ -110,11 +73,11 @@ def _owner(job: PutArchiveJob) -> tuple[int, int] | None:
 
 
 _JOBS: dict[str, Callable[[Any], Any]] = {
-    "layer": _extract_layer,
-    "pulled": _extract_pulled_layer,
-    "commit": _commit_layer,
-    "members": _split_archive,
-    "copy": _copy_directory,
+    "layer": _run_layer_job,
+    "pulled": _run_layer_job,
+    "commit": _run_layer_job,
+    "members": _run_layer_job,
+    "copy": _run_layer_job,
     "stat": _stat_path,
     "put": _put_archive,
     "remove": _remove_paths,
@@ -136,10 +99,6 @@ _STREAMING_JOBS: dict[str, Callable[[Any], tuple[Any, Iterator[bytes]]]] = {
     "get": _get_archive,
     "export": _export_rootfs,
 }
-
-
-def _open_directory(path: str) -> int:
-    return os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
 
 
 def _run(job: FileJob | StreamingFileJob) -> None:

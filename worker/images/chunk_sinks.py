@@ -2,7 +2,7 @@
 
 Hashing, compression and file I/O release the GIL, so each of them can use another CPU.
 
-Hashing and threads are imported on demand, because the jobs of `cp` and `export` need neither and must start quickly.
+Hashing and threads are imported on demand, because some jobs need neither and must start quickly.
 """
 
 from __future__ import annotations

@@ -10,7 +10,6 @@ import stat
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
-from shutil import rmtree
 from typing import Any
 
 from common.errors import InvalidArgument, NotFound
@@ -76,6 +75,8 @@ def put_archive(root: int, path: str, source: TarByteReader, options: TarExtract
 
 def remove_paths(root: int, paths: Iterable[str]) -> None:
     """Remove files, links and directory trees, ignoring paths that do not exist."""
+    from shutil import rmtree
+
     for path in paths:
         try:
             parent, base = _open_parent(root, path)

@@ -14,20 +14,19 @@ from typing import TYPE_CHECKING, NamedTuple
 from common.errors import InvalidArgument
 from worker.images.chunk_sinks import ChunkSink, StreamDigest, run_in_background, tee, write_blob
 from worker.images.erofs import EROFS_FILENAME, FORMAT_FILES
-from worker.images.job_types import HashedFile
-from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression
+from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression, read_magic
 from worker.images.tar.extractor import TarExtractOptions, TarExtractor
 from worker.images.tar.tarread import TarByteReader
 from worker.runtime.syscalls import syncfs
 
 if TYPE_CHECKING:
     from worker.images.erofs.tree import InodeTree
+    from worker.images.job_types import HashedFile
 
 GZIP_LAYER = "application/vnd.oci.image.layer.v1.tar+gzip"
 PLAIN_LAYER = "application/vnd.oci.image.layer.v1.tar"
 ZSTD_LAYER = "application/vnd.oci.image.layer.v1.tar+zstd"
 _MEDIA_TYPES = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}  # the compressions that a blob keeps
-_MAGIC_LENGTH = 16  # bytes
 
 
 class UnpackedLayer(NamedTuple):
@@ -184,16 +183,3 @@ def extract_tar(
     finally:
         os.close(root)
     return extractor
-
-
-def read_chunks(file: int) -> Iterator[bytes]:
-    while data := os.read(file, CHUNK_SIZE):
-        yield data
-
-
-def read_magic(chunks: Iterator[bytes]) -> bytes:
-    """Return enough bytes to detect the compression, or b"" for an empty archive."""
-    magic = b""
-    while len(magic) < _MAGIC_LENGTH and (chunk := next(chunks, b"")):
-        magic += chunk
-    return magic

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from common.host.subids import is_in_user_namespace
+from common.host.user_namespace import is_in_user_namespace
 
 # The options keep the upper directory readable without overlayfs.
 if is_in_user_namespace():

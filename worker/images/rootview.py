@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import stat
 from signal import SIGKILL
+from typing import TYPE_CHECKING
 
-from worker.images.job_types import ContainerRoot, RootBind
 from worker.runtime.syscalls import (
     CLONE_NEWNS,
     MS_BIND,
@@ -25,6 +25,9 @@ from worker.runtime.syscalls import (
     unshare,
 )
 
+if TYPE_CHECKING:
+    from worker.images.job_types import ContainerRoot, RootBind
+
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
 
@@ -36,6 +39,8 @@ def open_container_root(job: ContainerRoot) -> int:
     """
     root = _mount_and_open_root(job)
     if users := job.get("users"):
+        import shutil  # noqa: F401  # used on demand, when this process may no longer be allowed to read the library
+
         enter_user_namespace(users)
         die_with_parent(SIGKILL)  # the kernel clears this when credentials change
     return root

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import structlog
 
-from common.host.subids import is_in_user_namespace
+from common.host.user_namespace import is_in_user_namespace
 from worker.runtime import selinux
 from worker.runtime.syscalls import open_detached_tmpfs
 

@@ -38,8 +38,7 @@ from common.text.sizes import format_binary_size
 from worker.builder.files import mirror
 from worker.builder.files.content_objects import ContentObjects
 from worker.builder.files.job_types import CheckOutTreeJob, FindMissingContentJob, ReceiveTreeJob, UpdateMirrorJob
-from worker.images.layer_io import read_magic
-from worker.images.tar.compression import decompress
+from worker.images.tar.compression import decompress, read_magic
 from worker.images.tar.tarread import TarByteReader
 
 TREE_RETENTION = 30 * 24 * 3600  # seconds after its last upload

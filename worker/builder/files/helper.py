@@ -29,8 +29,8 @@ from worker.builder.files.job_types import (
 )
 from worker.images.child import error_response
 from worker.images.diff import disk_usage
-from worker.images.layer_io import pack_layer, read_magic
-from worker.images.tar.compression import decompress
+from worker.images.layer_io import pack_layer
+from worker.images.tar.compression import decompress, read_magic
 from worker.images.tar.extractor import TarExtractOptions, TarExtractor
 from worker.images.tar.packer import TarPacker, assemble_tar_stream
 from worker.images.tar.tarformat import HARD_LINK, TarEntry

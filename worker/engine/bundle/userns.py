@@ -8,7 +8,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from common.host.subids import SUBID_COUNT, is_in_user_namespace
+from common.host.subids import SUBID_COUNT
+from common.host.user_namespace import is_in_user_namespace
 from common.settings import DaemonSettings
 from worker.engine.bundle import bundle_mounts
 from worker.engine.container.record import MountPoint

@@ -7,12 +7,14 @@ limit, but cannot exhaust memory.
 from __future__ import annotations
 
 import io
+import os
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from common.errors import InvalidArgument
 
 CHUNK_SIZE = 1 << 18
+_MAGIC_LENGTH = 16  # bytes
 
 
 class _Readable(Protocol):
@@ -74,6 +76,19 @@ _CODECS: dict[str, tuple[bytes, Callable[[io.RawIOBase], _Decoder]]] = {
     "xz": (b"\xfd7zXZ\0", _open_xz),
 }
 _ZSTD_SKIPPABLE_MAGIC = b"\x2a\x4d\x18"  # bytes 1-3 of a zstd skippable frame, which parallel compressors write first
+
+
+def read_chunks(file: int) -> Iterator[bytes]:
+    while data := os.read(file, CHUNK_SIZE):
+        yield data
+
+
+def read_magic(chunks: Iterator[bytes]) -> bytes:
+    """Return enough bytes to detect the compression, or b"" for an empty archive."""
+    magic = b""
+    while len(magic) < _MAGIC_LENGTH and (chunk := next(chunks, b"")):
+        magic += chunk
+    return magic
 
 
 def detect_compression(start: bytes) -> str:

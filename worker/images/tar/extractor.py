@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from common.errors import InvalidArgument, TooLarge
-from common.host.subids import is_in_user_namespace
+from common.host.user_namespace import is_in_user_namespace
 from worker.images.overlay_format import OPAQUE_XATTR
 from worker.images.tar.sparse import is_all_zeroes
 from worker.images.tar.tarformat import BLOCK_DEVICE, CHAR_DEVICE, DIRECTORY, FIFO, FILE, HARD_LINK, SYMLINK, TarEntry

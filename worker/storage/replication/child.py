@@ -21,7 +21,7 @@ from typing import Any
 
 from common.errors import ShoalError
 from common.fs.durable import write_file_atomically
-from common.host.subids import is_in_user_namespace
+from common.host.user_namespace import is_in_user_namespace
 from worker.images.child import error_response
 from worker.runtime.child_job import accept_job
 from worker.runtime.syscalls import syncfs

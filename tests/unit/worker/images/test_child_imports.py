@@ -18,5 +18,6 @@ def test_file_helper_does_not_import_asyncio(module: str) -> None:
     assert "asyncio" not in list_imports(module)
 
 
-def test_file_helper_imports_hashing_and_threads_on_demand() -> None:
-    assert not {"hashlib", "queue"} & list_imports("worker.images.child")
+def test_file_helper_imports_slow_modules_on_demand() -> None:
+    slow = {"hashlib", "pathlib", "queue", "shutil", "worker.images.job_types"}
+    assert not slow & (list_imports("worker.images.child") - list_imports("sys"))
