@@ -15,6 +15,7 @@ from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.record import MountPoint
 from worker.engine.spec.namespaces import joined_container_ref
+from worker.network.base import NetworkSandbox
 
 ZERO_TIME = "0001-01-01T00:00:00Z"  # Go's zero time, meaning never
 
@@ -42,9 +43,15 @@ def _format_mount(point: MountPoint, volume_root: str) -> dict[str, Any]:
     }
 
 
-def network_endpoints(deps: ContainerDeps, container: Container) -> dict[str, EndpointSettings]:
+def find_active_sandbox(deps: ContainerDeps, container: Container) -> NetworkSandbox | None:
+    """Return the sandbox of a running container. Each call builds it, so pass the result on."""
+    return deps.networks.find_sandbox(container.id) if container.active else None
+
+
+def network_endpoints(
+    deps: ContainerDeps, container: Container, sandbox: NetworkSandbox | None
+) -> dict[str, EndpointSettings]:
     """Return the endpoints by network name: the actual ones if the container is running, otherwise the requested ones."""
-    sandbox = deps.networks.find_sandbox(container.id) if container.active else None
     if sandbox is not None:
         return sandbox.endpoints
     if joined_container_ref(container.host_config.network_mode):
@@ -52,9 +59,10 @@ def network_endpoints(deps: ContainerDeps, container: Container) -> dict[str, En
     return {name: _with_network_id(deps, name, settings) for name, settings in container.record.endpoints.items()}
 
 
-def port_bindings(deps: ContainerDeps, container: Container) -> dict[str, list[PortBinding] | None]:
+def port_bindings(
+    deps: ContainerDeps, container: Container, sandbox: NetworkSandbox | None
+) -> dict[str, list[PortBinding] | None]:
     """Map each port ("80/tcp") of a running container to its bindings, or to None if it is exposed but not published."""
-    sandbox = deps.networks.find_sandbox(container.id) if container.active else None
     if sandbox is None:
         return {}
     reachable = sandbox.endpoints.keys() - {"host", "none"}

@@ -14,12 +14,14 @@ from worker.engine.spec import links
 from worker.engine.spec.security import masked_paths, parse_security, read_only_paths
 from worker.engine.views import formatting
 from worker.engine.views.formatting import rfc3339
+from worker.network.base import NetworkSandbox
 
 
 async def inspect_container(deps: ContainerDeps, container: Container, *, size: bool) -> dict[str, Any]:
     """Return the inspect document. `size` adds SizeRw and SizeRootFs in bytes, which requires walking the container's files."""
     record, host = container.record, container.host_config
     command = record.command
+    sandbox = deps.networks.find_sandbox(container.id)
     document: dict[str, Any] = {
         "Id": record.id,
         "Created": rfc3339(record.created),
@@ -27,7 +29,7 @@ async def inspect_container(deps: ContainerDeps, container: Container, *, size: 
         "Args": command[1:],
         "State": _state_json(container.state),
         "Image": record.image_id,
-        **_file_paths(deps, container),
+        **_file_paths(container, sandbox),
         "Name": f"/{record.name}",
         "RestartCount": container.state.restart_count,
         "Driver": "overlay2",
@@ -43,7 +45,7 @@ async def inspect_container(deps: ContainerDeps, container: Container, *, size: 
         "Storage": {"RootFS": {"Snapshot": {"Name": "overlay2"}}},
         "Mounts": formatting.format_mounts(container, _volume_root(deps)),
         "Config": _config_json(container),
-        "NetworkSettings": _network_settings(deps, container),
+        "NetworkSettings": _network_settings(deps, container, sandbox if container.active else None),
     }
     if size:
         rw_size, total_size = await deps.images.container_sizes(record.id)
@@ -65,8 +67,7 @@ def _volume_root(deps: ContainerDeps) -> str:
     return str(deps.settings.root / "volumes")
 
 
-def _file_paths(deps: ContainerDeps, container: Container) -> dict[str, str]:
-    sandbox = deps.networks.find_sandbox(container.id)
+def _file_paths(container: Container, sandbox: NetworkSandbox | None) -> dict[str, str]:
     return {
         "ResolvConfPath": str(sandbox.resolv_conf) if sandbox else "",
         "HostnamePath": str(sandbox.hostname) if sandbox else "",
@@ -108,15 +109,14 @@ def _health_json(health: ContainerHealth) -> dict[str, Any]:
     return {"Status": health.status, "FailingStreak": health.failing_streak, "Log": results}
 
 
-def _network_settings(deps: ContainerDeps, container: Container) -> dict[str, Any]:
-    sandbox = deps.networks.find_sandbox(container.id) if container.active else None
-    endpoints = formatting.network_endpoints(deps, container)
+def _network_settings(deps: ContainerDeps, container: Container, sandbox: NetworkSandbox | None) -> dict[str, Any]:
+    endpoints = formatting.network_endpoints(deps, container, sandbox)
     default = endpoints.get("bridge", EndpointSettings())
     return {
         "Bridge": "",
         "SandboxID": container.id if sandbox else "",
         "SandboxKey": str(sandbox.path) if sandbox else "",
-        "Ports": formatting.port_bindings(deps, container),
+        "Ports": formatting.port_bindings(deps, container, sandbox),
         "HairpinMode": False,
         "LinkLocalIPv6Address": "",
         "LinkLocalIPv6PrefixLen": 0,

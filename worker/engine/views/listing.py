@@ -96,9 +96,10 @@ class _ContainerFilter:
     def _matches_ports(self, container: Container) -> bool:
         if not self._expose and not self._publish:
             return True
+        sandbox = formatting.find_active_sandbox(self._deps, container)
         published = {
             (int(binding.host_port), text.partition("/")[2])
-            for text, bindings in formatting.port_bindings(self._deps, container).items()
+            for text, bindings in formatting.port_bindings(self._deps, container, sandbox).items()
             for binding in bindings or ()
         }
         return bool(self._expose.intersection(ports.exposed_ports(container.config)) or self._publish & published)
@@ -113,7 +114,8 @@ class _ContainerFilter:
         refs = self._filters.values("network")
         if not refs:
             return True
-        endpoints = formatting.network_endpoints(self._deps, container)
+        sandbox = formatting.find_active_sandbox(self._deps, container)
+        endpoints = formatting.network_endpoints(self._deps, container, sandbox)
         return any(
             text == name or (text and settings.network_id.startswith(text))
             for text in refs
@@ -175,7 +177,8 @@ class _SummaryBuilder:
             "Status": formatting.format_container_status(container, self._now),
         }
         if self._deps.settings.dev:  # a service's ports change without an event of the container
-            summary["Ports"] = _port_entries(formatting.port_bindings(self._deps, container))
+            sandbox = formatting.find_active_sandbox(self._deps, container)
+            summary["Ports"] = _port_entries(formatting.port_bindings(self._deps, container, sandbox))
         return summary
 
     def _display_image(self, container: Container) -> str:
@@ -190,6 +193,7 @@ class _SummaryBuilder:
 def _cacheable_fields(deps: ContainerDeps, container: Container) -> dict[str, Any]:
     """Return the fields that change only with the state or record. The larger ones are pre-encoded."""
     record, health = container.record, container.state.reported_health
+    sandbox = formatting.find_active_sandbox(deps, container)
     return {
         "Id": record.id,
         "ImageID": record.image_id,
@@ -206,8 +210,8 @@ def _cacheable_fields(deps: ContainerDeps, container: Container) -> dict[str, An
             "FailingStreak": health.failing_streak if health else 0,
         },
         "Mounts": _pre_encode(formatting.format_mounts(container, str(deps.settings.root / "volumes"))),
-        "Ports": _pre_encode(_port_entries(formatting.port_bindings(deps, container))),
-        "NetworkSettings": _pre_encode({"Networks": formatting.network_endpoints(deps, container)}),
+        "Ports": _pre_encode(_port_entries(formatting.port_bindings(deps, container, sandbox))),
+        "NetworkSettings": _pre_encode({"Networks": formatting.network_endpoints(deps, container, sandbox)}),
     }
 
 
