@@ -302,7 +302,8 @@ class LocalVolumeStore:
             return self._locks[name].locked() or not has_application_data(self._data_dir(name))  # locked for a delivery
         if name in self._populated or self.get(name).options:
             return False
-        with suppress(OSError), os.scandir(self._data_dir(name)) as entries:
+        # Every heartbeat checks each empty volume, and a Path would cost more than the scan.
+        with suppress(OSError), os.scandir(f"{self._directory}/{name}/_data") as entries:
             if next(entries, None) is None:
                 return True
         self._populated.add(name)
