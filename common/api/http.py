@@ -38,6 +38,7 @@ MAX_LARGE_BODY = 2 << 30  # bytes; must fit the whole cluster state
 # Limits in bytes. URLs can carry filters, labels and build arguments; headers can carry credentials for many registries.
 _HEADER_LIMITS: Mapping[str, Any] = dict.fromkeys(("max_line_size", "max_field_size"), 1 << 20)
 _MAX_INLINE_JSON = 32 << 10  # bytes; larger bodies are parsed off the event loop
+_ARCHIVE_SEND_BUFFER = 1 << 19  # bytes; the kernel doubles it, after limiting it to net.core.wmem_max
 _ACCEPT_ITERATIONS = 4  # event loop iterations until an accepted connection has a handler
 _DISCONNECT_POLL_INTERVAL = 1.0  # seconds
 _MAX_NAMES, _MAX_NAME_LENGTH = 20, 200  # how many unknown fields are reported, and characters per name
@@ -231,6 +232,19 @@ async def stream_response(
     except ConnectionResetError:
         pass
     return response
+
+
+async def stream_archive(
+    request: web.Request, chunks: AsyncGenerator[bytes, None], headers: Mapping[str, str] | None = None
+) -> web.StreamResponse:
+    """Send a tar archive like `stream_response`.
+
+    A UNIX socket's buffer does not grow as TCP's does. At its default size no chunk fits, so asyncio would copy each one and wait.
+    """
+    connection = request.get_extra_info("socket")
+    if connection is not None and connection.family == socket.AF_UNIX:
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _ARCHIVE_SEND_BUFFER)
+    return await stream_response(request, chunks, "application/x-tar", headers=headers, must_complete=True)
 
 
 def create_stream_response(request: web.Request, **options: Any) -> web.StreamResponse:

@@ -98,9 +98,7 @@ class _PathEndpoints:
                     chunks,
                 ),
             ):
-                return await http.stream_response(
-                    request, chunks, "application/x-tar", headers=_path_stat_header(status), must_complete=True
-                )
+                return await http.stream_archive(request, chunks, _path_stat_header(status))
 
     async def put(self, request: web.Request) -> web.Response:
         container, path = self._container_and_path(request)
@@ -201,7 +199,7 @@ class _RootfsEndpoints:
         container = self._containers.get(request.match_info["id"])
         self._events.publish("container", "export", container.id, container.event_attributes)
         async with aclosing(self._images.export_rootfs(container.id)) as chunks:
-            return await http.stream_response(request, chunks, "application/x-tar", must_complete=True)
+            return await http.stream_archive(request, chunks)
 
     async def changes(self, request: web.Request) -> web.Response:
         container = self._containers.get(request.match_info["id"])

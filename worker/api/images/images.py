@@ -289,7 +289,7 @@ class _TransferEndpoints:
         for image in selection.images:
             self._images.publish_event("save", image, image)
         async with aclosing(save_images(self._images.components, selection)) as chunks:
-            return await http.stream_response(request, chunks, "application/x-tar", must_complete=True)
+            return await http.stream_archive(request, chunks)
 
     def _select(self, selection: ImageSaveSelection, text: str) -> None:
         """Select images. An id or digest adds an untagged image, NAME:TAG adds that tag, and a bare repository adds all its tags."""
