@@ -62,6 +62,6 @@ def is_local_registry(host: str, settings: list[str]) -> bool:
     """Return whether `host`, such as localhost:5000, is this node's own registry on loopback."""
     name, port = split_address(host.lower())
     return any(
-        address.is_loopback and port == str(address.port) and (name == "localhost" or name in address.hosts)
+        port == str(address.port) and address.is_loopback and (name == "localhost" or name in address.hosts)
         for address in registry_listen_addresses(settings)
     )
