@@ -89,7 +89,8 @@ class ControllerRunner:
         self._failures: dict[str, tuple[int, str]] = {}  # the number of consecutive failures, and the last message
 
     async def run(self) -> None:
-        controller, events = self._controller, self._store.watch()
+        controller = self._controller
+        events = self._store.watch(controller.kinds)
         async with asyncio.TaskGroup() as group:
             tasks = KeyedTasks(controller.name, self._run_key)
             keys = controller.start(self._store.view())
@@ -97,8 +98,7 @@ class ControllerRunner:
                 for key in keys:
                     self._wakeups.setdefault(key, asyncio.Event()).set()
                     tasks.start(group, key)
-                event = await anext(events)
-                changes = () if event.kinds.isdisjoint(controller.kinds) else event.changes
+                changes = (await anext(events)).changes
                 keys = [key for c in changes if type(c.object) in controller.kinds for key in controller.keys(c)]
 
     async def _run_key(self, key: str) -> None:

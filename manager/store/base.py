@@ -6,7 +6,7 @@ commits atomically.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Protocol, TypeVar, cast, get_args
 
@@ -228,8 +228,11 @@ class Store(Protocol):
         Unavailable without a quorum and NoSpace if the disk is full; in both cases the changes may still commit later.
         """
 
-    def watch(self) -> AsyncIterator[CommitEvent]:
-        """Stream an event for every commit after this call, in order and exactly once."""
+    def watch(self, kinds: Collection[type] | None = None) -> AsyncIterator[CommitEvent]:
+        """Stream an event for every commit after this call, in order and exactly once.
+
+        With `kinds`, skip the commits that change no object of these types.
+        """
 
     def audit_entries(self, after: int = 0) -> Sequence[AuditEntry]:
         """Return the audit entries of the commits after revision `after`, oldest first."""

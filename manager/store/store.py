@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 
@@ -139,8 +139,8 @@ class StateStore:
         self._observe(time.perf_counter() - start)
         return revision
 
-    def watch(self) -> StoreWatch:
-        return self._machine.watchers.watch()
+    def watch(self, kinds: Collection[type] | None = None) -> StoreWatch:
+        return self._machine.watchers.watch(kinds)
 
     def audit_entries(self, after: int = 0) -> Sequence[AuditEntry]:
         return self._machine.audit_trail.entries_after(after)

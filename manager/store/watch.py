@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Collection
 from weakref import WeakSet
 
 from common.errors import Unavailable
@@ -15,13 +16,17 @@ MAX_BACKLOG = 100_000  # events; a watcher that lags further is disconnected
 class StoreWatch:
     """Queues the events of one watcher. It is unsubscribed when the last reference to it is dropped."""
 
-    def __init__(self, backlog: int = MAX_BACKLOG) -> None:
+    def __init__(self, kinds: Collection[type] | None = None, backlog: int = MAX_BACKLOG) -> None:
+        self._kinds = kinds
         self._events: deque[CommitEvent] = deque()
         self._backlog = backlog
         self._overflowed = False
         self._wake = asyncio.Event()
 
     def push(self, event: CommitEvent) -> None:
+        if self._kinds is not None and event.kinds.isdisjoint(self._kinds):
+            return
+
         self._overflowed = self._overflowed or len(self._events) >= self._backlog
         if self._overflowed:
             self._events.clear()
@@ -48,8 +53,8 @@ class StoreWatchers:
     def __init__(self) -> None:
         self._watches: WeakSet[StoreWatch] = WeakSet()
 
-    def watch(self) -> StoreWatch:
-        watch = StoreWatch()
+    def watch(self, kinds: Collection[type] | None = None) -> StoreWatch:
+        watch = StoreWatch(kinds)
         self._watches.add(watch)
         return watch
 

@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 import pytest
 
 from common.errors import Unavailable
-from common.model import Secret, SecretSpec
-from manager.store.base import CommitEvent, DeleteObject, PutObject
+from common.model import Config, ConfigSpec, Secret, SecretSpec
+from manager.store.base import CommitEvent, DeleteObject, ObjectChange, PutObject
 from manager.store.codec import encode_transaction
 from manager.store.store import StoreStateMachine
 from manager.store.unknown_fields import PreservedUnknownFields
@@ -31,6 +31,18 @@ async def test_a_watcher_that_falls_behind_is_cut_off() -> None:
         watch.push(CommitEvent(revision, ()))
     with pytest.raises(Unavailable, match="fell more than 3 changes behind"):
         await anext(watch)
+
+
+async def test_watcher_of_some_kinds_skips_commits_without_them() -> None:
+    watchers = StoreWatchers()
+    watch = watchers.watch([Config])
+    new_secret = ObjectChange(None, secret("key"))
+    new_config = ObjectChange(None, Config(id="file", spec=ConfigSpec(name="file")))
+
+    watchers.publish(CommitEvent(1, (new_secret,)))
+    watchers.publish(CommitEvent(2, (new_secret, new_config)))
+
+    assert await anext(watch) == CommitEvent(2, (new_secret, new_config))
 
 
 async def test_unreferenced_watcher_is_garbage_collected() -> None:
