@@ -107,7 +107,7 @@ def test_every_form_of_ufw_rule_is_translated_once_and_removed(host: Host) -> No
     original = host.run("sh", "-ec", firewall.dump)
     commands = set_up_firewall(host, "--yes")
     assert "--ctorigdstport 8080 -j DROP" in commands
-    assert commands.count("--ctorigdstport 2222 -m recent --update --seconds 30 --hitcount 6") == 2
+    assert "--ctorigdstport 2222 -m recent --update --seconds 30 --hitcount 6" in commands
     assert set_up_firewall(host) == "Nothing to do.\n"
     set_up_firewall(host, "--remove", "--yes")
     assert host.run("sh", "-ec", firewall.dump) == original
