@@ -31,6 +31,10 @@ class ImageReference(NamedTuple):
     digest: str = ""
 
     @property
+    def is_official(self) -> bool:
+        return self.domain == DEFAULT_DOMAIN and self.path.startswith("library/")
+
+    @property
     def name(self) -> str:
         """Return the full name, such as docker.io/library/busybox."""
         return f"{self.domain}/{self.path}"

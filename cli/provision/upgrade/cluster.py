@@ -12,6 +12,7 @@ from cli.api.errors import ApiError, ConnectError
 from cli.api.ssh import parse_ssh_destination
 from cli.node_addresses import login_labels
 from cli.provision.nodes import ClusterNode, list_nodes, update_node
+from cli.provision.upgrade.affected import WEB_SETTINGS_PATH, ClusterState, fetch_cluster_state
 from common.protocol import cluster_backup
 from common.reasons import ErrorCode
 
@@ -19,7 +20,6 @@ Result = TypeVar("Result")
 # Maps the cluster's labels, its heartbeat period in nanoseconds and a manager's time to the new labels and period.
 SpecChange = Callable[[dict[str, str], int, datetime], tuple[dict[str, str], int]]
 _MAX_UPDATE_ATTEMPTS = 5
-_WEB_SETTINGS_PATH = "/shoal/v1/cluster/web/settings"
 
 
 class UpgradingCluster:
@@ -39,6 +39,9 @@ class UpgradingCluster:
     def list_nodes(self) -> list[ClusterNode]:
         return self._call(list_nodes)
 
+    def fetch_state(self) -> ClusterState:
+        return self._call(fetch_cluster_state)
+
     def record_address(self, node_id: str, ssh_address: str) -> None:
         self._call(lambda client: update_node(client, node_id, labels=login_labels(parse_ssh_destination(ssh_address))))
 
@@ -48,7 +51,7 @@ class UpgradingCluster:
 
     def fetch_dns_provider(self) -> str:
         """Return the provider for DNS-01 challenges, or "" if there is none."""
-        return str(self._call(lambda client: client.get(_WEB_SETTINGS_PATH))["DNS"])
+        return str(self._call(lambda client: client.get(WEB_SETTINGS_PATH))["DNS"])
 
     def take_backup(self, passphrase: str) -> bytes:
         """Return a backup, which is encrypted unless `passphrase` is empty."""

@@ -13,6 +13,7 @@ from cli.provision.findings import WARNING, Finding, raise_errors
 from cli.provision.nodes import ClusterNode, list_nodes
 from cli.provision.saved_context import find_logins
 from cli.provision.survey import HostInspection
+from cli.provision.upgrade.affected import describe_affected, needs_upgrade_steps
 from cli.provision.upgrade.cluster import UpgradingCluster
 from cli.provision.upgrade.node import NodeHost
 from cli.provision.upgrade.plan import NodeUpgrade, plan_upgrades
@@ -73,6 +74,9 @@ def survey_upgrade(
         raise NoManagerError(error.message, stranded) from None
     upgrades, findings = plan_upgrades(all_facts, nodes, release, allow_downgrade=allow_downgrade)
     raise_errors(findings)
+
+    if any(map(needs_upgrade_steps, upgrades)):
+        findings += describe_affected(cluster.fetch_state())
     return UpgradeSurvey(cluster, hosts, upgrades, [*findings, *_describe_omitted_nodes(nodes, upgrades)])
 
 

@@ -21,7 +21,7 @@ from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.model import EPOCH, PinnedImage, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
-from common.text.image_reference import DEFAULT_DOMAIN, ImageReference, parse_reference
+from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
 from manager.state.software import is_data_store
@@ -88,14 +88,10 @@ def _keeps_image(view: StoreView, prepared: PreparedDeployment, spec: ServiceSpe
     deployment = prepared.deployment
     if not has_service_data(view, spec):
         return False
-    if tag.key in deployment.own_tags and not (is_data_store(spec) or _is_official_image(tag.reference)):
+    # An official image is never the user's own, even if a mirror of Docker Hub requires credentials.
+    if tag.key in deployment.own_tags and not (is_data_store(spec) or tag.reference.is_official):
         return False
     return not _is_pull_requested(view, prepared, spec, deployment.resolved_tags[tag.key])
-
-
-def _is_official_image(reference: ImageReference) -> bool:
-    """Such a tag is never the user's own, even if a mirror of Docker Hub requires credentials."""
-    return reference.domain == DEFAULT_DOMAIN and reference.path.startswith("library/")
 
 
 def _find_unselected_keepers(

@@ -14,28 +14,24 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from common.compose.runtime_policy import runtime_policy
-from common.model import SECOND, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
-from common.model.service_policy import START_FIRST
+from common.model import SECOND, Cluster, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.stop_reason import StopReason
 from common.model.volume_placement import DEFAULT_FAILOVER_AFTER
 from common.one_off import ONE_OFF_LABEL
-from common.specs.bind_mounts import paths_overlap, writable_host_paths
+from common.specs.bind_mounts import paths_overlap
+from common.specs.shared_storage import forbids_second_writer, list_written_storage
 from common.specs.volume_placement import find_network_storage
 from manager.state.lookup import node_name
 from manager.state.services.kinds import runs_to_completion
-from manager.state.services.policy import declared_update
 from manager.state.tasks.silent_tasks import find_silent_tasks, is_on_silent_node
 from manager.state.tasks.slots import (
     restart_policy,
     runs_at_most_once,
-    service_mode_name,
     should_task_run,
     shut_down_task,
     total_completions,
 )
 from manager.state.tasks.specs import task_spec
-from manager.state.volumes.slot_pins import without_shared_paths
 from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import PutObject, StoreView
 
@@ -44,24 +40,13 @@ LEASE_TIMEOUT = DEFAULT_FAILOVER_AFTER / SECOND  # seconds of silence after whic
 
 def list_shared_storage(view: StoreView, template: TaskSpec | None) -> list[str]:
     """Return the shared paths and the network volumes to which the template's tasks write."""
-    if template is None or template.container_spec is None:
+    if template is None:
         return []
-    paths = writable_host_paths(template).values()
-    local = without_shared_paths(view, paths) if paths else []
-    volumes = (find_network_storage(mount) for mount in template.container_spec.mounts if not mount.read_only)
-    return [*(path for path in paths if path not in local), *filter(None, volumes)]
+    return list_written_storage(template, [path for cluster in view.all(Cluster) for path in cluster.shared_paths])
 
 
 def is_sole_writer(view: StoreView, service: Service, task: Task) -> bool:
-    return _forbids_second_writer(service) and bool(list_shared_storage(view, task_spec(view, task)))
-
-
-def _forbids_second_writer(service: Service) -> bool:
-    spec = service.spec
-    if not runtime_policy(spec.labels).retains_data or service_mode_name(service) != "replicated":
-        return False
-    replicas = spec.autoscale.max if spec.autoscale else total_completions(spec.mode)
-    return replicas in (0, 1) and declared_update(spec).order != START_FIRST
+    return forbids_second_writer(service.spec) and bool(list_shared_storage(view, task_spec(view, task)))
 
 
 def runs_without_retries(view: StoreView, service: Service) -> bool:
@@ -80,7 +65,7 @@ def must_be_exclusive(view: StoreView, service: Service, task: Task) -> bool:
 
 def starts_held(view: StoreView, service: Service) -> bool:
     """Return whether even a task without a predecessor is created as held, so that `must_prepare_first` applies to it."""
-    return _forbids_second_writer(service) and bool(list_shared_storage(view, service.spec.task_template))
+    return forbids_second_writer(service.spec) and bool(list_shared_storage(view, service.spec.task_template))
 
 
 def must_prepare_first(view: StoreView, service: Service, task: Task) -> bool:

@@ -1,5 +1,6 @@
 """Nodes of the previous release and of the current code work in one cluster, and a node can be upgraded in place."""
 
+import json
 import os
 import re
 import subprocess
@@ -15,6 +16,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.endpoint import parse_daemon_address
 from cli.provision.nodes import gather_cluster_facts
+from cli.provision.upgrade.affected import describe_affected, fetch_cluster_state
 from cli.provision.versions import check_cluster_release
 from common.version import describe_unsupported_release
 from examples.lab.host import REPO
@@ -363,6 +365,38 @@ def test_in_place_upgrade_keeps_containers_running() -> None:
         assert tasks <= tasks_on(host)
         host.docker("kill", "standalone")
         assert host.docker("wait", "standalone") == "137\n"
+
+
+def test_upgrade_names_the_services_and_settings_that_its_steps_affect(tmp_path: Path) -> None:
+    idle = {"image": "busybox", "command": "sleep 9999", "deploy": {"replicas": 0}}
+    shared = {**idle, "volumes": ["/var/lib/shared/files:/files"]}
+    services = {
+        "plain": {**idle, "volumes": ["data:/data"]},
+        "writer": shared,
+        "uploads": {
+            **shared,
+            "deploy": {"replicas": 0, "update_config": {"order": "start-first", "failure_action": "rollback"}},
+        },
+        "worker": {**idle, "stop_grace_period": "1m"},
+        "slow": {**idle, "deploy": {"replicas": 0, "update_config": {"delay": "1s"}}},
+        "app": {**idle, "pre_start": [{"command": ["true"]}]},
+    }
+    with booted_lab(managers=1, workers=0) as lab:
+        [host] = lab.hosts
+        start_cluster(lab, [host])
+        client = DaemonClient(parse_daemon_address(host.url))
+        client.post("/shoal/v1/cluster/pins", {"Paths": "/var/lib/shared"})
+        client.post("/shoal/v1/cluster/web/settings", {"Trusted": ["10.1.0.0/16"]})
+        project = Site(host, "site", 8090, tmp_path).old_client
+        for service in services.values():
+            service["pull_policy"] = "never"
+        project.write({"compose.yaml": json.dumps({"services": services, "volumes": {"data": {}}})})
+        project.shoal("up", "--detach", "--yes")
+
+        findings = describe_affected(fetch_cluster_state(client))
+
+        named = [finding.text.partition(": ")[0] for finding in findings]
+        assert named == ["site_writer", "site_worker", "site_slow", "site_app-pre_start-0", "10.1.0.0/16"]
 
 
 def test_current_client_operates_the_previous_release(tmp_path: Path) -> None:

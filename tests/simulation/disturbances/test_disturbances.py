@@ -65,8 +65,8 @@ BUGS = {
     "nothing-overlaps": InjectedBug(
         "cluster servers=2 job=node2 poll=1; cut node2 12 node1 0",
         exclusive,
-        "_forbids_second_writer",
-        lambda service: False,
+        "forbids_second_writer",
+        lambda spec: False,
     ),
     "group-hands-over-together": InjectedBug(
         "cluster servers=2 start=25 job=node2 poll=1; cut node2 20 node1 0",
