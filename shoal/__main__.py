@@ -22,6 +22,7 @@ def main() -> NoReturn:
     """Run the `shoal` CLI. Commands are short-lived, so the process exits without interpreter cleanup."""
     gc.set_threshold(_OBJECTS_BEFORE_GC)
     _escape_unencodable_output()
+    _import_http_client_without_ssl()
     from cli.main import main as run
 
     code = run()
@@ -31,6 +32,20 @@ def main() -> NoReturn:
         except OSError:
             continue
     os._exit(code)
+
+
+def _import_http_client_without_ssl() -> None:
+    """Keep http.client from importing ssl, which takes 8% of a short command's time. The CLI starts TLS itself if it needs it.
+
+    That copy of http.client lacks HTTPSConnection, so only cli.api keeps it. Any later import gets a complete one.
+    """
+    if "ssl" in sys.modules:
+        return
+    sys.modules["ssl"] = None  # type: ignore[assignment]
+    import cli.api.exchange  # noqa: F401
+
+    del sys.modules["ssl"], sys.modules["http.client"]
+    delattr(sys.modules["http"], "client")
 
 
 def _escape_unencodable_output() -> None:

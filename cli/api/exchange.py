@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import http.client
 import io
 from collections.abc import Iterable, Iterator, Mapping
+from http.client import HTTPConnection, HTTPException
 from typing import Any
 
 from cli.api.connection import DaemonConnection
@@ -30,7 +30,7 @@ class HttpExchange:
         self._reader = _ResponseReader(connection)
         # The bytes that follow the head of an upgrade must stay in the socket.
         buffered = io.BufferedReader(self._reader, 1 if is_upgrade else _BUFFER_SIZE)
-        self._http = http.client.HTTPConnection("shoal")
+        self._http = HTTPConnection("shoal")
         self._http.sock = _BorrowedSocket(connection, buffered)
 
     def send(self, method: str, target: str, headers: Mapping[str, str], body: Body = None) -> None:
@@ -49,7 +49,7 @@ class HttpExchange:
             self._reader.skip_login_output()
         try:
             response = self._http.getresponse()
-        except http.client.HTTPException as error:
+        except HTTPException as error:
             raise ConnectError(
                 f"invalid HTTP response from the daemon: {str(error)[:60]!r}. Does the daemon require TLS (--tlsverify)?"
             ) from None

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import codecs
-import http.client
 import json
 from collections.abc import Iterator
+from http.client import HTTPException, HTTPResponse
 from types import TracebackType
 from typing import Any
 
@@ -17,7 +17,7 @@ from common.reasons import ERROR_CODE_HEADER
 class DaemonResponse:
     """Represents a response whose body is read on demand. Close it, or use it as a context manager."""
 
-    def __init__(self, connection: DaemonConnection, response: http.client.HTTPResponse) -> None:
+    def __init__(self, connection: DaemonConnection, response: HTTPResponse) -> None:
         self.connection = connection
         self.status = response.status
         self.reason = response.reason
@@ -31,7 +31,7 @@ class DaemonResponse:
         try:
             while data := self._response.read1(READ_SIZE):
                 yield data
-        except http.client.HTTPException:
+        except HTTPException:
             raise ConnectError("the daemon closed the connection before the response was complete") from None
         if self._response.length:
             raise ConnectError(f"incomplete response from the daemon: {self._response.length} bytes missing")

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import socket
-import ssl
 import sys
 from collections.abc import Callable
 from io import FileIO
@@ -19,9 +18,8 @@ from cli.terminal.frames import StdioFrameDecoder, write_all, write_frame_to_std
 from cli.terminal.readiness import wait_until_ready
 
 _DECODE_SIZE = 64 * 1024  # malloc returns larger copies to the kernel each time, which costs page faults
-_WOULD_BLOCK_ERRORS = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
-_TLS_CLOSED_ERRORS = (ssl.SSLZeroReturnError, ssl.SSLEOFError)  # raised instead of EOF once both sides have closed
-_SEND_CLOSED_ERRORS = (BrokenPipeError, ConnectionResetError, *_TLS_CLOSED_ERRORS)
+
+_Errors = tuple[type[OSError], ...]
 
 
 class AttachStreamPump:
@@ -51,6 +49,15 @@ class AttachStreamPump:
         self._input_buffer = memoryview(bytearray(READ_SIZE))
         self._output_buffer = memoryview(bytearray(READ_SIZE))
         self._is_outgoing_encrypted = False
+
+        self._would_block_errors: _Errors = (BlockingIOError,)
+        self._eof_errors: _Errors = ()  # TLS raises them instead of returning EOF once both sides have closed
+        if _is_tls(self._sock):
+            import ssl  # importing it is slow
+
+            self._would_block_errors += (ssl.SSLWantReadError, ssl.SSLWantWriteError)
+            self._eof_errors = (ssl.SSLZeroReturnError, ssl.SSLEOFError)
+        self._send_closed_errors: _Errors = (BrokenPipeError, ConnectionResetError, *self._eof_errors)
 
     def run(self) -> None:
         """Relay data until the daemon closes the stream. Raises ConnectError if the connection is lost.
@@ -115,16 +122,16 @@ class AttachStreamPump:
                 is_raw = self._is_outgoing_encrypted
                 sent = os.write(self._sock.fileno(), self._outgoing) if is_raw else self._sock.send(self._outgoing)
                 self._outgoing = self._outgoing[sent:]
-        except _WOULD_BLOCK_ERRORS:
+        except self._would_block_errors:
             return
-        except _SEND_CLOSED_ERRORS:
+        except self._send_closed_errors:
             # The container no longer accepts input, but its remaining output must still be shown.
             self._outgoing = memoryview(b"")
             self._stdin = None
 
     def _shutdown_write(self) -> None:
         try:
-            if hasattr(self._sock, "unwrap"):
+            if _is_tls(self._sock):
                 from cli.api.tls_half_close import encrypt_close_notify
 
                 self._outgoing = memoryview(encrypt_close_notify(self._sock))
@@ -143,9 +150,9 @@ class AttachStreamPump:
                 if not received:
                     return False
                 size += received
-        except _WOULD_BLOCK_ERRORS:
+        except self._would_block_errors:
             pass
-        except _TLS_CLOSED_ERRORS:
+        except self._eof_errors:
             return False
         finally:
             output = self._output_buffer[:size]
@@ -161,6 +168,10 @@ class AttachStreamPump:
             write_all(self._stdout, data)
         else:
             self._stdout.sendall(data)
+
+
+def _is_tls(sock: object) -> bool:
+    return hasattr(sock, "unwrap")
 
 
 def _has_buffered_tls_data(sock: object) -> bool:

@@ -122,6 +122,25 @@ def test_commands_do_not_import_the_code_of_others(lines: str, unused: set[str])
     assert unused.intersection(loaded) == set()
 
 
+@pytest.mark.parametrize("line", ["ps", "exec web true"])
+def test_local_commands_do_not_import_ssl_and_leave_https_available(line: str, tmp_path: Path) -> None:
+    program = """
+import os, sys, shoal.__main__
+
+def report(code):
+    has_ssl = "ssl" in sys.modules
+    from http import client
+    print(has_ssl, hasattr(client, "HTTPSConnection"))
+
+os._exit = report
+shoal.__main__.main()
+"""
+    command = [sys.executable, "-c", program, "-H", f"unix://{tmp_path}/missing.sock", *line.split()]
+    result = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert "Cannot connect to the Shoal daemon" in result.stderr
+    assert result.stdout == "False True\n"
+
+
 @pytest.mark.parametrize(("days", "hours"), [("30d", "720h"), ("1d12h", "36h"), ("0.5d", "12h")])
 def test_durations_accept_days(days: str, hours: str) -> None:
     assert params(f"run --health-interval {days} app") == params(f"run --health-interval {hours} app")
