@@ -70,6 +70,7 @@ from common.compose.import_choice import IMPORT_PROJECT
 
 if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
+    from cli.names.services import Service
     from cli.stack.watch.logs import StackLogs
     from common.responses.plans import Plan
 
@@ -295,7 +296,7 @@ def _wait_until_started(client: DaemonClient, deployed: _Deployed, options: UpOp
         monitor.wait_until_started(deployed.lines)
 
     if not options.as_json:
-        _print_addresses(deployed, started=monitor.reported_keys)
+        _print_addresses(deployed, monitor.services, started=monitor.reported_keys)
     report_release(client, deployed.project.name, monitor.service_names)
 
 
@@ -347,7 +348,7 @@ def _wait_until_converged(client: DaemonClient, deployed: _Deployed, options: Up
     waiting_since = client.clock.monotonic()
     monitor = wait_for_stack(client, deployed.plan, deployed.lines, timeout=options.wait_timeout)
     if not options.as_json:
-        _print_addresses(deployed)
+        _print_addresses(deployed, monitor.services)
     if report_release(client, deployed.project.name, monitor.service_names):
         require_working_routes(client, deployed.project.name, waiting_since)
 
@@ -363,7 +364,7 @@ def _create_stack_logs(client: DaemonClient, deployed: _Deployed) -> StackLogs:
     return StackLogs(client, deployed.project.name, deployed.started_at, deployed.attachment)
 
 
-def _print_addresses(deployed: _Deployed, *, started: Sequence[str] = ()) -> None:
+def _print_addresses(deployed: _Deployed, listed: Sequence[Service] = (), *, started: Sequence[str] = ()) -> None:
     project = deployed.project
     host_network_users = [
         key for key, each in project.compose["services"].items() if each.get("network_mode") == "host"
@@ -372,6 +373,7 @@ def _print_addresses(deployed: _Deployed, *, started: Sequence[str] = ()) -> Non
         deployed.node,
         project.name,
         _selected_services(project),
+        listed=listed,
         started=started,
         host_network_users=host_network_users,
     )

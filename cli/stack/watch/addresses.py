@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from cli.api.client import DaemonClient
@@ -32,12 +32,16 @@ def print_service_addresses(
     stack: str,
     names: Collection[str],
     *,
+    listed: Sequence[Service] = (),
     started: Collection[str] = (),
     host_network_users: Collection[str] = (),
 ) -> None:
-    """Print each named service's addresses to stderr. Services without any are skipped, unless they are in `started`."""
+    """Print each named service's addresses to stderr. Services without any are skipped, unless they are in `started`.
+
+    `listed` has the services if the caller has just fetched them.
+    """
     with node.client.prefetch([with_query(PINS_PATH, {"stack": stack})]):
-        services = _wait_for_ports(node.client, stack)
+        services = _wait_for_ports(node.client, stack, listed)
         by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
         for name in by_name.keys() & host_network_users:
             if not node.is_only_node:
@@ -75,14 +79,15 @@ def service_addresses(node: DeployTargetNode, service: Service) -> Iterator[str]
         yield f"{scheme}://{host_port}" if scheme else host_port if protocol == "tcp" else f"{host_port}/{protocol}"
 
 
-def _wait_for_ports(client: DaemonClient, stack: str) -> dict[str, Service]:
+def _wait_for_ports(client: DaemonClient, stack: str, listed: Sequence[Service]) -> dict[str, Service]:
     """Return the stack's services by short name, after waiting briefly for their ports to be assigned."""
     timer = PollTimer(client.clock, _POLL_INTERVAL)
     while True:
-        services = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
+        services = listed or client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
         if all(map(_has_allocated_ports, services)) or timer.elapsed > PORT_ALLOCATION_TIMEOUT:
             by_name = {compose_service_name(service): service for service in services}
             return dict(sorted(by_name.items()))
+        listed = ()
         timer.sleep()
 
 
