@@ -34,7 +34,7 @@ from worker.runtime.init import find_init_binary
 from worker.runtime.oci import available_runtimes, has_runtime
 
 DEFAULT_SHM_SIZE = 64 << 20
-_HOSTNAME_PATTERN = re.compile(r"[a-zA-Z0-9._-]{1,63}")
+_HOSTNAME_PATTERN = re.compile(r"[a-zA-Z0-9._:-]{1,63}")  # Docker accepts HOST:PORT, and compose files use it
 _RESTART_POLICIES = ("", "no", "always", "unless-stopped", "on-failure")
 
 
@@ -61,7 +61,7 @@ def _check_config(config: ContainerConfig) -> None:
         raise Unsupported("OnBuild is only supported for images: remove it from the container config")
     if config.hostname and not _HOSTNAME_PATTERN.fullmatch(config.hostname):
         raise InvalidArgument(
-            f"invalid hostname: {config.hostname!r}: must be at most 63 letters, digits, '-', '_' or '.'"
+            f"invalid hostname: {config.hostname!r}: must be at most 63 letters, digits, '-', '_', '.' or ':'"
         )
     if config.working_dir and not config.working_dir.startswith("/"):
         raise InvalidArgument(

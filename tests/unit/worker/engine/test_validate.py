@@ -34,6 +34,11 @@ def test_defaults_are_filled_in() -> None:
     }
 
 
+def test_hostname_can_include_a_port() -> None:
+    config = parse_container_config(Hostname="localhost:8080")
+    assert complete_container_config(config, HostConfig(), ID).hostname == "localhost:8080"
+
+
 @pytest.mark.parametrize(
     "raw",
     [
