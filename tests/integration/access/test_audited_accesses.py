@@ -107,7 +107,8 @@ def test_exec_on_a_worker_works_without_managers_and_is_recorded_later(cluster: 
         manager.start()
 
     expected = f"root@{worker.name} exec container {name} (echo)"
-    until(lambda: expected in read_log(manager), "the worker has delivered the record", timeout=90)
+    cluster.cluster.until(lambda: expected in read_log(manager), "the worker has delivered the record", timeout=90)
+    cluster.cluster.until_ready()
 
 
 def test_viewer_gets_no_values_from_another_nodes_container(cluster: ClusterLab) -> None:

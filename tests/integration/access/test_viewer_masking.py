@@ -204,7 +204,12 @@ def test_admin_and_owner_see_every_value_of_the_stack(site: Site, user: str) -> 
 def test_failure_summaries_are_masked_for_every_role(site: Site, user: str) -> None:
     documents = _read(site, user, "/tasks", "/shoal/v1/cluster/status", "/shoal/v1/cluster/stacks/shop")
     findings = _read(site, user, "/shoal/v1/checkup", method="POST")
-    stream = _read(site, user, "/shoal/v1/cluster/watch", timeout=3)
+
+    def read_stream() -> str:
+        text = _read(site, user, "/shoal/v1/cluster/watch", timeout=3)
+        return text if "non-zero exit" in text and "unhealthy container" in text else ""
+
+    stream = until(read_stream, "the stream has sent the failed tasks")
     assert "printed marked" not in documents + findings + stream
     for text in (documents, stream):
         assert "non-zero exit (1): printed ***" in text

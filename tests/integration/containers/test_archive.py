@@ -284,26 +284,29 @@ def test_stalled_download_blocks_nothing_and_ends_with_its_peer(
     shoald: Daemon, container: str, endpoint: str, killed: str
 ) -> None:
     exec_shell(shoald, container, "test -e /large || dd if=/dev/urandom of=/large bs=1M count=16")
+    _wait_until_helpers_exit(shoald)
     with socket.socket(socket.AF_UNIX) as client, http.client.HTTPResponse(client) as response:
         client.connect(str(shoald.socket))
         client.sendall(f"GET /containers/{container}/{endpoint} HTTP/1.1\r\nHost: d\r\n\r\n".encode())
         response.begin()
-        (helper,) = until(lambda: _file_helpers(shoald), "the helper process has started")
-        until(lambda: _written_bytes(helper) > 1 << 19, "the pipe is filling")
+        (helper,) = until(
+            lambda: [pid for pid in _file_helpers(shoald) if _written_bytes(pid) > 1 << 19], "a helper fills its pipe"
+        )
 
         assert exec_shell(shoald, container, "echo responsive") == "responsive"
-        assert _written_bytes(helper) < 4 << 20
+        assert 0 < _written_bytes(helper) < 4 << 20
 
         if killed == "helper":
             os.kill(helper, signal.SIGKILL)
             with pytest.raises(http.client.IncompleteRead):
                 response.read()
-    until(lambda: not _file_helpers(shoald), "the helper process has exited")
+    _wait_until_helpers_exit(shoald)
 
 
 @pytest.mark.parametrize("killed", ["client", "helper"])
 def test_upload_waits_for_a_stalled_helper_and_ends_with_its_peer(shoald: Daemon, container: str, killed: str) -> None:
     exec_shell(shoald, container, "true")
+    _wait_until_helpers_exit(shoald)
     member = tarfile.TarInfo("upload")
     member.size = 1 << 30
     head = f"PUT /containers/{container}/archive?path=/vol HTTP/1.1\r\nHost: d\r\nContent-Length: {2 << 30}\r\n\r\n"
@@ -324,7 +327,7 @@ def test_upload_waits_for_a_stalled_helper_and_ends_with_its_peer(shoald: Daemon
         if killed == "helper":
             response.begin()
             assert b"exited unexpectedly" in response.read()
-    until(lambda: not _file_helpers(shoald), "the helper process has exited")
+    _wait_until_helpers_exit(shoald)
     exec_shell(shoald, container, "rm /vol/upload")
 
 
@@ -334,9 +337,17 @@ def _file_helpers(shoald: Daemon) -> list[int]:
     return [int(line.split()[0]) for line in children if "worker.images.child" in line]
 
 
+def _wait_until_helpers_exit(shoald: Daemon) -> None:
+    until(lambda: not _file_helpers(shoald), "all helper processes have exited")
+
+
 def _written_bytes(pid: int) -> int:
-    counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
-    return int(counters["wchar"])
+    """Return 0 if the process has exited."""
+    try:
+        lines = Path(f"/proc/{pid}/io").read_text().splitlines()
+    except (FileNotFoundError, ProcessLookupError):
+        return 0
+    return int(dict(line.split(": ") for line in lines)["wchar"])
 
 
 def _volumes(shoald: Daemon) -> set[str]:

@@ -86,12 +86,7 @@ async def test_tails(harness: RuntimeHarness) -> None:
 async def test_since_and_until(harness: RuntimeHarness) -> None:
     await harness.run("c", "sh", "-c", SLOW_OUTPUT_SCRIPT.format(count=10, pause=0.02))
     await harness.runtime.wait("c")
-    lines = [
-        line
-        async for line in harness.read_log(
-            "c",
-        )
-    ]
+    lines = [line async for line in harness.read_log("c")]
     middle = lines[4].nanos
     assert await harness.lines("c", since=middle) == numbered_lines(5, 10)
     assert await harness.lines("c", until=middle) == numbered_lines(1, 5)
@@ -100,7 +95,9 @@ async def test_since_and_until(harness: RuntimeHarness) -> None:
 
 async def test_following_stops_at_the_until_time(harness: RuntimeHarness) -> None:
     await harness.run("c", "sh", "-c", "echo x; sleep 1000")
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(20):
+        async with aclosing(harness.read_log("c", follow=True)) as lines:
+            await anext(lines)
         assert await harness.lines("c", follow=True, until=time.time_ns() + 300_000_000) == [b"x\n"]
 
 

@@ -19,6 +19,9 @@ from tests.harness.wait import until
 
 MIB = 1 << 20
 KEEP_WRITING = "while :; do cat /dev/zero >>/export 2>/dev/null; usleep 10000; done"
+WAIT_FOR_RELEASE = (
+    "until [ -e /dev/shm/go ]; do usleep 50000; done"  # so that the deploy finishes before the disk is full
+)
 FIXED = "echo fixed >/state && exec sleep 100000"
 
 
@@ -74,17 +77,33 @@ def wait_for_space(node: Daemon) -> None:
     until(lambda: shutil.disk_usage(node.root).free > 80 * MIB, "the space is free again", timeout=60)
 
 
+def wait_for_only_container(node: Daemon) -> str:
+    def find_container() -> str:
+        ids = node.docker("ps", "-q").split()
+        return ids[0] if len(ids) == 1 else ""
+
+    return until(find_container, "exactly one container runs", timeout=60)
+
+
+def release_writer(node: Daemon) -> None:
+    node.docker("exec", wait_for_only_container(node), "touch", "/dev/shm/go")
+
+
 def read_in_task(node: Daemon, path: str) -> str:
-    return node.docker("exec", node.docker("ps", "-q").strip(), "cat", path).strip()
+    """Wait for content, because a task counts as running before its script has written anything."""
+    container = wait_for_only_container(node)
+    return until(lambda: node.docker("exec", container, "cat", path, check=False).strip(), f"{path} has content")
 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 def test_deploy_replaces_a_task_that_keeps_filling_the_disk(node: Daemon, tmp_path: Path, order: str) -> None:
     update = {"update_config": {"order": order, "monitor": "100ms"}}
-    deploy(node, tmp_path, f"sleep 2; {KEEP_WRITING}", deploy=update)
+    deploy(node, tmp_path, f"{WAIT_FOR_RELEASE}; {KEEP_WRITING}", deploy=update)
+    release_writer(node)
     wait_for_finding(node, "of service app_export")
-    assert node.shoal("doctor").stdout.count("app_export") == 3  # the container, its service and the command
-    assert "free space" not in node.shoal("doctor").stdout.replace("no free space", "")
+    report = node.shoal("doctor").stdout
+    assert report.count("app_export") == 3, report  # the container, its service and the command
+    assert "free space" not in report.replace("no free space", "")
 
     deploy(node, tmp_path, FIXED, deploy=update)
     assert read_in_task(node, "/state") == "fixed"
@@ -101,7 +120,8 @@ def test_task_that_fills_the_disk_stops_only_for_an_image_that_needs_its_space(n
         node.docker("rmi", f"{image}:fixed")
         node.docker("swarm", "init", "--advertise-addr", "127.0.0.1")
         options = "--name", "export", "--stop-signal", "KILL", "--restart-delay", "100ms", "--no-resolve-image"
-        shoal(node, "service", "create", "-d", *options, "busybox", "sh", "-c", f"sleep 2; {KEEP_WRITING}")
+        shoal(node, "service", "create", "-d", *options, "busybox", "sh", "-c", f"{WAIT_FOR_RELEASE}; {KEEP_WRITING}")
+        release_writer(node)
         wait_for_finding(node, "of service export")
         serving = node.docker("ps", "-q")
 
@@ -115,9 +135,12 @@ def test_task_that_fills_the_disk_stops_only_for_an_image_that_needs_its_space(n
 
 
 def test_stopped_service_keeps_its_files_until_another_version_is_deployed(node: Daemon, tmp_path: Path) -> None:
-    script = "[ -e /state ] || { echo first >/state; sleep 2; cat /dev/zero >/export; }; exec sleep 100000"
+    script = (
+        f"[ -e /state ] || {{ echo first >/state; {WAIT_FOR_RELEASE}; cat /dev/zero >/export; }}; exec sleep 100000"
+    )
     deploy(node, tmp_path, script, volumes=["/data"])
-    node.docker("exec", node.docker("ps", "-q").strip(), "sh", "-c", "echo kept >/data/row")
+    node.docker("exec", wait_for_only_container(node), "sh", "-c", "echo kept >/data/row")
+    release_writer(node)
     wait_for_finding(node, "of service app_export")
     shoal(node, "stop", "-p", "app")
     [stopped] = node.docker("ps", "-aq").split()
@@ -129,12 +152,12 @@ def test_stopped_service_keeps_its_files_until_another_version_is_deployed(node:
 
 
 def test_advised_command_frees_the_files_of_a_task_and_keeps_its_volume(node: Daemon, tmp_path: Path) -> None:
-    script = "[ -e /data/row ] || { echo kept >/data/row; sleep 2; cat /dev/zero >/export; }; exec sleep 100000"
-    deploy(node, tmp_path, script, volumes=["/data"])
+    first_run = f"echo kept >/data/row; {WAIT_FOR_RELEASE}; cat /dev/zero >/export"
+    deploy(node, tmp_path, f"[ -e /data/row ] || {{ {first_run}; }}; exec sleep 100000", volumes=["/data"])
+    release_writer(node)
     command = wait_for_finding(node, "of service app_export").split("`")[1]
     shoal(node, *command.split()[1:])
     wait_for_space(node)
-    until(lambda: node.docker("ps", "-q"), "the service runs again", timeout=60)
     assert read_in_task(node, "/data/row") == "kept"
 
 
@@ -150,8 +173,9 @@ def test_advised_command_frees_a_log(node: Daemon) -> None:
 
 
 def test_daemon_and_deploy_use_the_reserve_if_a_volume_fills_the_disk(node: Daemon, tmp_path: Path) -> None:
-    fill = "for i in 1 2 3; do sleep 1; cat /dev/zero >>/data/export; sync; done; exec sleep 100000"
-    deploy(node, tmp_path, fill, volumes=["/data"])
+    fill = "for i in 1 2 3; do sleep 1; cat /dev/zero >>/data/export; sync -f /data; done; exec sleep 100000"
+    deploy(node, tmp_path, f"{WAIT_FOR_RELEASE}; {fill}", volumes=["/data"])
+    release_writer(node)
     remedy = wait_for_finding(node, r"volume \w+ of service app_export")
     assert " rm " not in remedy
     until(lambda: "sleep 100000" in node.docker("top", node.docker("ps", "-q").strip()).replace(fill, ""), "it rests")

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
+from http.client import HTTPException
 from itertools import combinations
 
 import pytest
@@ -148,7 +149,7 @@ def test_manager_without_quorum_closes_its_connections(
 
 def test_every_node_responds_with_503_without_a_quorum(cluster_lab: ClusterLab, client: DomainClient) -> None:
     def call_webhook_at(host: Host) -> bytes:
-        with suppress(OSError):
+        with suppress(OSError, HTTPException):
             response = client.through(host.ip).request("POST", "/hooks/shop", {})
             return response.body if response.status == 503 else b""
         return b""

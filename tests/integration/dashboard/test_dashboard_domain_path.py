@@ -144,6 +144,7 @@ def test_client_deploys_through_the_domain_and_moves_it(
     output = run(*outside, "sh", "-ec", f"cd {tmp_path}; {script}")
     assert "tcp://" not in output
     assert "has moved to moved.example.com" in output
+    until(lambda: not client.is_served(), "the move has reached the node, so that the next test waits for the way back")
 
 
 def test_manager_does_not_send_the_key_to_an_admin(shoald: Daemon, client: DomainClient, token: str) -> None:
@@ -207,7 +208,13 @@ def test_allow_list_closes_open_connections_and_exempts_webhooks(
 def test_refusal_of_a_trusted_proxys_own_address_names_the_proxy_protocol(shoald: Daemon, client: DomainClient) -> None:
     enable(shoald, "192.0.2.0/24")
     shoald.call_api(SETTINGS_PATH, "POST", body={"Trusted": [f"{shoald.outside_address}/32"]})
-    until(lambda: b"--proxy-protocol on" in client.request("GET", "/").body, "the refusal names the setting")
+
+    def read_page() -> bytes:
+        with suppress(OSError):  # a new allow list closes open connections
+            return client.request("GET", "/").body
+        return b""
+
+    until(lambda: b"--proxy-protocol on" in read_page(), "the refusal names the setting")
 
     visitor = client.request("GET", "/", headers={"X-Forwarded-For": "203.0.113.7"})
     assert "your address 203.0.113.7 is not on" in visitor.json()["message"]
@@ -215,7 +222,7 @@ def test_refusal_of_a_trusted_proxys_own_address_names_the_proxy_protocol(shoald
 
 def test_probe_gets_the_domains_own_response_despite_the_allow_list(shoald: Daemon, client: DomainClient) -> None:
     enable(shoald, "192.0.2.0/24")
-    until(lambda: client.request("GET", "/").status == 403, "the allow list applies")
+    until(lambda: status_or_error(client) == 403, "the allow list applies")
     response = client.request("GET", CLUSTER_PROBE_PATH)
     assert (response.status, response.headers[PROBE_SCHEME_HEADER]) == (204, DASHBOARD_PROBE_SCHEME)
 

@@ -11,6 +11,7 @@ import socket
 import subprocess
 import tarfile
 import time
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from urllib.parse import quote
@@ -174,12 +175,13 @@ def test_interrupted_upload_leaves_nothing_behind(shoald: Daemon, path: str) -> 
 def test_upload_that_stalls_in_a_large_file_blocks_nothing(shoald: Daemon, path: str, killed: str) -> None:
     before = shoald.docker("images", "-q")
     data = layer({"large": random.Random(0).randbytes(8 << 20)})
+    until(lambda: not file_helper_processes(shoald) and not upload_files(shoald), "earlier cleanups have finished")
     with socket.socket(socket.AF_UNIX) as client:
         client.settimeout(60)
         client.connect(str(shoald.socket))
         client.sendall(f"POST {path} HTTP/1.1\r\nHost: d\r\nContent-Length: {len(data)}\r\n\r\n".encode())
         client.sendall(data[:-100_000])
-        until(lambda: sum(file.stat().st_size for file in upload_files(shoald)) > 4 << 20, "the data is on disk")
+        until(lambda: measure_uploads(shoald) > 4 << 20, "the data is on disk")
         (helper,) = file_helper_processes(shoald)
 
         shoald.docker("import", "-", "meanwhile", stdin=ROOT_TAR.decode())
@@ -200,6 +202,14 @@ def upload_files(shoald: Daemon) -> list[Path]:
     """Return the temporary directories of uploads, and their entries."""
     directories = [*shoald.root.glob("images/tmp/*"), *shoald.root.glob("layers/tmp-*")]
     return [*directories, *(Path(name) for directory in directories for name in glob.glob(f"{directory}/*"))]
+
+
+def measure_uploads(shoald: Daemon) -> int:
+    size = 0
+    for file in upload_files(shoald):
+        with suppress(FileNotFoundError):  # renamed or deleted since it was listed
+            size += file.stat().st_size
+    return size
 
 
 def file_helper_processes(shoald: Daemon) -> list[str]:

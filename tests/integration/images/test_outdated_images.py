@@ -196,7 +196,7 @@ def test_outage_keeps_the_notice_and_is_no_problem(stack: OutdatedStack, registr
     registry.outage_status = 503
     assert f"cannot check {stack.base.name}" in stack.shoal("image", "check")
     assert stack.notices() == notices != {}
-    assert stack.shoald.call_api("/shoal/v1/cluster/status")["Level"] == "ok"
+    until(lambda: stack.shoald.call_api("/shoal/v1/cluster/status")["Level"] == "ok", "no problem remains")
 
     registry.outage_status = 0
     registry.rejects_head = True

@@ -61,8 +61,9 @@ def test_sidecar_waits_for_the_health_of_a_restarted_owner(
     def list_containers(name: str) -> list[str]:
         return services.daemon.docker("ps", "-qf", f"name=shop_{name}").split()
 
-    marker.unlink()
     (first,) = list_containers("app")
+    (first_sidecar,) = list_containers("proxy")
+    marker.unlink()
     services.daemon.docker("service", "update", "--force", "--detach", "shop_app")
 
     def has_failed_checks() -> bool:
@@ -73,6 +74,7 @@ def test_sidecar_waits_for_the_health_of_a_restarted_owner(
     def is_waiting() -> bool:
         return any("to run and be healthy" in task["Status"].get("Err", "") for task in services.tasks("shop_proxy"))
 
+    until(lambda: first_sidecar not in list_containers("proxy"), "the sidecar has stopped with its owner")
     until(lambda: has_failed_checks() and is_waiting(), "the sidecar waits for the running owner")
     assert not list_containers("proxy")
     marker.touch()

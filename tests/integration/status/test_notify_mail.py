@@ -81,11 +81,17 @@ def mail(manager: Daemon, ca: CertificateAuthority, tmp_path: Path) -> Iterator[
 @pytest.mark.parametrize("scheme", ["smtp", "smtps"])
 def test_alert_is_mailed_over_tls_with_a_password(manager: Daemon, mail: MailSetup, scheme: str) -> None:
     spec = {"ContainerSpec": {"Image": "localhost:1/nosuch"}, "RestartPolicy": {"Condition": "none"}}
+    manager.call_api("/services/create", "POST", body={"Name": scheme, "TaskTemplate": spec})
+
+    def has_failed() -> bool:
+        tasks = manager.call_api("/tasks", filters={"service": [scheme]})
+        return any("localhost:1/nosuch" in task["Status"].get("Err", "") for task in tasks)
+
+    until(has_failed, "the pull has failed, so that the alert can name the image")
     with mail.serving(scheme):
         mail.add_receiver(scheme, "--after", "1s", "--only", "services")
-        manager.call_api("/services/create", "POST", body={"Name": scheme, "TaskTemplate": spec})
         (message,) = until(mail.list_messages, "the alert is delivered", every=0.1)
-        manager.call_api(f"/services/{scheme}", "DELETE")
+    manager.call_api(f"/services/{scheme}", "DELETE")
 
     assert message["Subject"].startswith(f"Shoal: service {scheme} has 0 of 1 tasks running")
     assert "localhost:1/nosuch" in message.get_content()

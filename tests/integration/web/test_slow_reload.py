@@ -27,6 +27,12 @@ def delay_reloads(testbed: ProxyTestbed, monkeypatch: pytest.MonkeyPatch) -> asy
     return can_start
 
 
+async def start_reload(testbed: ProxyTestbed) -> None:
+    """Wait until the reconciler is blocked, so that it cannot overwrite the tasks that the test sends next."""
+    await testbed.set_services(service("app", ROUTE, tasks=(FIRST,)), LIMITED)
+    await eventually(lambda: testbed.proxy.loader.is_reloading, "the reload has started")
+
+
 async def find_serving_task(testbed: ProxyTestbed) -> str:
     response = await testbed.get("https://app.example.com/")
     return response.echoed["task"] if response.status == 200 else ""
@@ -41,8 +47,9 @@ async def test_release_and_its_rollback_reach_the_process_that_serves(
         can_start = delay_reloads(testbed, monkeypatch)
         monkeypatch.setattr("worker.proxy.proxy._UPDATE_TIMEOUT", 1.5)
 
-        served = []
-        for task in (FIRST, SECOND, FIRST, THIRD):
+        await start_reload(testbed)
+        served = [await find_serving_task(testbed)]
+        for task in (SECOND, FIRST, THIRD):
             await testbed.set_services(service("app", ROUTE, tasks=(task,)), LIMITED)
             served.append(await find_serving_task(testbed))
         can_start.set()
@@ -59,12 +66,12 @@ async def test_new_task_serves_before_its_predecessor_may_stop(tmp_path: Path, m
         await testbed.set_services(service("app", ROUTE, tasks=(FIRST,)))
         can_start = delay_reloads(testbed, monkeypatch)
         monkeypatch.setattr("worker.proxy.proxy._UPDATE_TIMEOUT", 0.1)
-        await testbed.set_services(service("app", ROUTE, tasks=(FIRST,)), LIMITED)
+        await start_reload(testbed)
 
         monkeypatch.setattr("worker.proxy.proxy._UPDATE_TIMEOUT", 600)
         update = asyncio.create_task(testbed.set_services(service("app", ROUTE, tasks=(SECOND,)), LIMITED))
         try:
-            async with asyncio.timeout(20):
+            async with asyncio.timeout(60):
                 while await find_serving_task(testbed) != SECOND:  # noqa: ASYNC110 (each request takes a while)
                     await asyncio.sleep(0)
         finally:
@@ -78,7 +85,7 @@ async def test_task_of_a_removed_route_gets_no_more_requests(tmp_path: Path, mon
         await testbed.set_services(service("app", ROUTE, tasks=(FIRST,)))
         can_start = delay_reloads(testbed, monkeypatch)
         monkeypatch.setattr("worker.proxy.proxy._UPDATE_TIMEOUT", 0.1)
-        await testbed.set_services(service("app", ROUTE, tasks=(FIRST,)), LIMITED)
+        await start_reload(testbed)
 
         await testbed.set_services(LIMITED)
         served = await find_serving_task(testbed)

@@ -3,7 +3,7 @@
 import asyncio
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 
 import pytest
@@ -104,10 +104,9 @@ async def streaming_task() -> AsyncIterator[None]:
     """Run a task that starts a response to anything, and never ends it."""
 
     async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with suppress(ConnectionError):
+        with closing(writer), suppress(ConnectionError):
             writer.write(SWITCHED if b"/socket" in await reader.read(65536) else EVENT_STREAM)
             await reader.read()
-        writer.close()
 
     async with await asyncio.start_server(respond, STREAMING_TASK, PORT):
         yield
