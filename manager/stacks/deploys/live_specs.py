@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common.model import ContainerSpec, Deployment, Service, ServiceSpec, WebRoute
 from manager.stacks.plans.spec_merge import merge_spec_change
 from manager.stacks.plans.translate import prepare_deployment
-from manager.stacks.services.pre_start_hooks import awaits_inheritance, without_inheritance
+from manager.stacks.services.pre_start_hooks import without_inheritance
 from manager.store.base import StoreView
 from manager.validation.normalization import normalize_spec
 
@@ -31,7 +31,7 @@ def patch_live_specs(view: StoreView, name: str, running: Deployment, changed: D
         new = normalize_spec(view, after.services[key], ServiceSpec())
         old = replace(old, web=[_without_route_files(route, secrets, configs) for route in old.web])
         for service in view.find(Service, "name", new.name):
-            base = without_inheritance(old, service.spec) if awaits_inheritance(service.spec, old) else old
+            base = without_inheritance(old, service.spec)
             specs[key] = _without_file_ids(merge_spec_change(service.spec, base, new), secrets, configs)
     return specs
 

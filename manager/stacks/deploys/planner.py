@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -68,7 +69,7 @@ from manager.stacks.services.legacy import STACK_DEPLOY_NOTE, keep_legacy_servic
 from manager.stacks.services.maintenance import carry_over_maintenance
 from manager.stacks.services.moved_tags import apply_moved_tag_policy
 from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
-from manager.stacks.services.pre_start_hooks import awaits_inheritance, is_job_rerun, without_inheritance
+from manager.stacks.services.pre_start_hooks import is_job_rerun, without_inheritance
 from manager.stacks.services.removed_services import record_removed_services
 from manager.stacks.services.renames import with_rename_fallbacks
 from manager.stacks.services.services import DesiredService, MissingReference, plan_service
@@ -547,12 +548,18 @@ class _DeployPlanner:
         return plan
 
     def _plan_spec(self, desired: DesiredService, existing: Service | None) -> ObjectDeployPlan:
-        if existing and awaits_inheritance(existing.spec, desired.spec):
-            as_deployed = desired._replace(spec=without_inheritance(desired.spec, existing.spec))
-            plan = plan_service(self.planned_view, as_deployed, self._stack_name, existing, self._vault, self._new_id)
-            if not is_job_rerun(plan, existing):
-                return plan
-        return plan_service(self.planned_view, desired, self._stack_name, existing, self._vault, self._new_id)
+        """Plan a hook from 0.8.0 with its own settings first, because only a plan shows whether a job runs again."""
+
+        def plan_with(spec: ServiceSpec) -> ObjectDeployPlan:
+            service = desired._replace(spec=spec)
+            return plan_service(self.planned_view, service, self._stack_name, existing, self._vault, self._new_id)
+
+        if existing and (as_deployed := without_inheritance(desired.spec, existing.spec)) is not desired.spec:
+            with suppress(PolicyViolation):  # the file may have removed the setting that the caller cannot use
+                plan = plan_with(as_deployed)
+                if not is_job_rerun(plan, existing):
+                    return plan
+        return plan_with(desired.spec)
 
     def _remove_orphans(self, kind: type[Any], requests: Iterable[dict[str, Any]]) -> None:
         """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""

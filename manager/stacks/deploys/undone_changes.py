@@ -18,7 +18,7 @@ from common.project_paths import stack_of_project_volume
 from common.text.image_reference import parse_reference
 from manager.stacks.deploys.declarations import Declaration, list_own_routes
 from manager.stacks.plans.spec_diff import diff_service_specs
-from manager.stacks.services.pre_start_hooks import awaits_inheritance
+from manager.stacks.services.pre_start_hooks import without_inheritance
 from manager.state.lookup import summarize_names
 from manager.state.tasks.specs import normalize_service_spec
 from manager.store.base import StoreView
@@ -29,9 +29,7 @@ _NAMED_ENTRIES = ("environment", "deploy", "x-shoal")  # the settings whose entr
 
 def list_undone_changes(view: StoreView, last: Declaration, live: ServiceSpec, new: ServiceSpec) -> list[str]:
     """Return the settings that `live` has changed since the declaration `last`, and that `new` changes again, except the count."""
-    if awaits_inheritance(live, last.spec):
-        return []  # it has never had the declared settings
-
+    last = last._replace(spec=without_inheritance(last.spec, live))
     try:
         before, running, after = (_to_comparable(view, spec, last) for spec in (last.spec, live, new))
     except InvalidArgument:

@@ -15,17 +15,19 @@ from manager.stacks.plans.object_plan import ObjectDeployPlan
 from manager.state.tasks.slots import current_job_iteration
 
 
-def awaits_inheritance(live: ServiceSpec, declared: ServiceSpec) -> bool:
-    return HOOK_INHERITS_LABEL in declared.labels and HOOK_INHERITS_LABEL not in live.labels
-
-
 def is_job_rerun(plan: ObjectDeployPlan, existing: Service) -> bool:
     planned = (change.object for change in plan.changes if isinstance(change.object, Service))
     return current_job_iteration(next(planned, existing)) != current_job_iteration(existing)
 
 
 def without_inheritance(declared: ServiceSpec, live: ServiceSpec) -> ServiceSpec:
-    """Return the declared spec with the live job's values for the settings that 0.8.0 did not pass on."""
+    """Return the declared spec with the live job's values for the settings that 0.8.0 did not pass on.
+
+    Any spec other than that of such a job is returned as it is.
+    """
+    if HOOK_INHERITS_LABEL not in declared.labels or HOOK_INHERITS_LABEL in live.labels:
+        return declared
+
     template = declared.task_template
     live_template = live.task_template
     placement = template.placement

@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from common.auth.caller import DEPLOY, Caller
 from common.composefile import pre_start
 from common.model import Service
 from manager.state.tasks.slots import current_job_iteration
@@ -96,6 +97,26 @@ def test_hook_inherits_when_it_runs_anyway(shop: Checkout, files: dict[str, str]
 
     shop.shoal("up --wait")
     assert read_run(shop) == run + 1
+
+
+def test_deploy_user_can_remove_privileged_from_the_hook(laptop: Checkout) -> None:
+    file = FILE.replace("    logging: {driver: local}\n", "")
+    laptop.write({"compose.yaml": file.replace("{image: migrate}", "{image: migrate, privileged: true}"), "token": "a"})
+    laptop.shoal("env set KEY=first MEMORY=64m")
+    with patch.object(pre_start, "_job_definition", define_job_of_0_8):
+        laptop.shoal("up --wait")
+    assert laptop.container(HOOK)["Privileged"]
+
+    laptop.write({"compose.yaml": file})
+    result = laptop.cluster.run_command(laptop.directory, ["up", "--wait"], None, Caller("ci", DEPLOY, ("shop",)))
+    assert result.code == 0, result.output
+    assert "Privileged" not in laptop.container(HOOK)
+
+
+def test_direct_change_of_the_hook_is_named_when_a_deploy_undoes_it(shop: Checkout) -> None:
+    shop.shoal("up --wait")
+    shop.shoal(f"service update -d --env-add DEBUG=1 shop_{HOOK}")
+    assert "undoing" in shop.shoal("up --wait --yes")
 
 
 def test_failed_hook_names_what_it_inherits(shop: Checkout) -> None:
