@@ -175,3 +175,19 @@ def test_slow_order_is_resumed_until_it_expires(
     server.order |= {"status": "valid", "certificate": f"{server.url}/certificate"}
     assert acme_client.complete_acme_order(account, order, {}, {}) == '"chain"'
     assert server.finalizations == 1
+
+
+def test_order_without_an_expiry_is_resumed_for_a_limited_time(
+    account: AcmeAccount, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def place_and_complete_order() -> None:
+        order = acme_client.create_acme_order(account, ["shop.example.com"], acme_client.generate_pem_private_key(), "")
+        acme_client.complete_acme_order(account, order, {}, {})
+
+    monkeypatch.setattr(acme_client, "ISSUANCE_TIMEOUT", timedelta())
+    with pytest.raises(AcmeProcessingError):
+        place_and_complete_order()
+
+    monkeypatch.setattr(acme_client, "DEFAULT_ORDER_LIFETIME", -DAY)
+    with pytest.raises(AcmeError, match="the order expired"):
+        place_and_complete_order()

@@ -39,6 +39,7 @@ from manager.controllers.certificates.account import (
 
 VALIDATION_TIMEOUT = timedelta(minutes=3)  # for all hostnames of an order
 ISSUANCE_TIMEOUT = timedelta(minutes=3)  # for one attempt
+DEFAULT_ORDER_LIFETIME = timedelta(days=1)  # if the CA names no expiry
 REQUEST_TIMEOUT = 30  # seconds
 MAX_NONCE_RETRIES = 5
 _HOSTNAME_PATTERN = re.compile(r"(?:\*\.)?[\w-]+(?:\.[\w-]+)+")
@@ -167,6 +168,7 @@ def create_acme_order(
     with _open_client(account) as acme:
         response = _post_order(acme, names, profile, replaced_chain)
         body = messages.Order.from_json(response.json())
+        body = body.update(expires=body.expires or datetime.now(UTC) + DEFAULT_ORDER_LIFETIME)
         authorizations = [_fetch_authorization(acme, url) for url in body.authorizations]
         order = messages.OrderResource(
             body=body, uri=response.headers.get("Location"), authorizations=authorizations, csr_pem=csr
@@ -251,7 +253,8 @@ def _download_certificate(acme: client.ClientV2, order: messages.OrderResource) 
     try:
         return str(acme.poll_finalization(order, datetime.now() + ISSUANCE_TIMEOUT).fullchain_pem)
     except errors.TimeoutError:
-        if current.expires and current.expires <= datetime.now(UTC):
+        expires = current.expires or order.body.expires  # an order that 0.8.0 has placed may have neither
+        if expires is None or expires <= datetime.now(UTC):
             raise AcmeError("the order expired before the CA issued the certificate") from None
         raise AcmeProcessingError("the CA has accepted the order, but has not issued the certificate yet") from None
 
