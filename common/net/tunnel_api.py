@@ -20,6 +20,7 @@ class NodeLocation(msgspec.Struct, frozen=True, kw_only=True):
     host: str
     address: str = ""
     grant: str = ""
+    serves_api_1_56: bool = False  # 0.8.0 rejects that version of the Engine API
 
 
 class ContainerLocation(NodeLocation, frozen=True, kw_only=True):

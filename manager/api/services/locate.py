@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from typing import Any
 
 from aiohttp import web
 
@@ -13,6 +14,7 @@ from common.model import Node, Service, ServiceSpec, Task, TaskState
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
 from manager.api.base import Endpoints
 from manager.context import Context
+from manager.state.cluster_version import runs_release
 from manager.state.lookup import node_name
 from manager.state.tasks.slots import should_task_run, slot_order
 from manager.state.tasks.specs import task_spec
@@ -54,13 +56,14 @@ class ContainerLocatorApi(Endpoints):
         return http.json_response(location)
 
 
-def node_location_fields(context: Context, node: Node) -> dict[str, str]:
+def node_location_fields(context: Context, node: Node) -> dict[str, Any]:
     key = context.dispatcher.blob_tracker.grant_signing_key(node.id)
     return {
         "node_id": node.id,
         "host": node_name(node),
         "address": node.description.peer_address if node.status.state == "ready" else "",
         "grant": grants.issue_container_grant(key, context.node_id, now=time.time()) if key else "",
+        "serves_api_1_56": runs_release(node, "0.9.0"),
     }
 
 

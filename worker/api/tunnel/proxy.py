@@ -255,7 +255,7 @@ class HijackedClientStream:
 
 def _rewrite_target(request: web.Request, endpoint: str, location: ContainerLocation) -> str:
     parts = request.rel_url.raw_path.split("/")
-    if parts[1] == "v1.56":  # 0.8.0 nodes reject that version, which changes no forwarded endpoint
+    if parts[1] == "v1.56" and not location.serves_api_1_56:  # it only adds a field that such a node lacks
         parts[1] = "v1.55"
     if "/containers/{id}" in endpoint:
         parts[parts.index("containers") + 1] = location.container_id

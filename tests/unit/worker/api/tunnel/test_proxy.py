@@ -125,10 +125,12 @@ async def test_error_of_the_node_is_relayed() -> None:
         assert (response.status, (await response.json())["message"]) == (404, message)
 
 
-def test_request_is_forwarded_with_a_version_that_the_previous_release_serves() -> None:
+@pytest.mark.parametrize(("is_upgraded", "version"), [(False, "1.55"), (True, MAX_API_VERSION)])
+def test_request_is_forwarded_with_the_newest_version_that_the_node_serves(is_upgraded: bool, version: str) -> None:
+    location = msgspec.structs.replace(CONTAINER_LOCATION, serves_api_1_56=is_upgraded)
     request = make_mocked_request("GET", f"/v{MAX_API_VERSION}/containers/web.1/logs?tail=1")
-    target = proxy._rewrite_target(request, "GET /containers/{id}/logs", CONTAINER_LOCATION)
-    assert target == f"/v1.55/containers/{ID}/logs?tail=1"
+    target = proxy._rewrite_target(request, "GET /containers/{id}/logs", location)
+    assert target == f"/v{version}/containers/{ID}/logs?tail=1"
 
 
 async def test_inspected_name_is_resolved_again_once_its_location_expires(monkeypatch: pytest.MonkeyPatch) -> None:
