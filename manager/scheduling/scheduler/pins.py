@@ -155,9 +155,11 @@ def _find_preferred_nodes(
 ) -> NodeAffinity:
     service = group.services[0]
     if has_socket_link(view, service):
-        return _prefer_socket_group_node(view, find_group(view, service, [Link.SOCKET]), assigned)
+        members = without_excluded_services(view, find_group(view, service, [Link.SOCKET]))
+        return _prefer_watched_node(view, find_socket_group_node(view, members, assigned), members)
     if is_host_monitor(service):
-        return _prefer_monitored_node(view, find_group(view, service, [Link.MONITOR]), assigned)
+        node_id = find_monitor_node(view, find_group(view, service, [Link.MONITOR]), assigned)
+        return _prefer_watched_node(view, node_id, find_group(view, service, [*SERVICE_LINKS, Link.MONITOR]))
 
     if pin and (left := find_volumes_left_behind(view, service, pin)):  # a new image may declare them again
         return NodeAffinity(preferred=frozenset(location.node_id for location in left.values()))
@@ -231,18 +233,11 @@ def without_excluded_services(view: StoreView, group: ColocationGroup) -> Coloca
     return group._replace(services=[service for service in group.services if not has_constraints(service)])
 
 
-def _prefer_socket_group_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> NodeAffinity:
-    group = without_excluded_services(view, group)
-    if node_id := find_socket_group_node(view, group, assigned):
+def _prefer_watched_node(view: StoreView, node_id: str, group: ColocationGroup) -> NodeAffinity:
+    """Prefer the node that the group's tools observe. If they have none yet, prefer those that suit the whole group."""
+    if node_id:
         return NodeAffinity(preferred=frozenset((node_id,)), is_watched_node=True)
     return NodeAffinity(preferred=_nodes_for_whole_group(view, group))
-
-
-def _prefer_monitored_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> NodeAffinity:
-    if node_id := find_monitor_node(view, group, assigned):
-        return NodeAffinity(preferred=frozenset((node_id,)), is_watched_node=True)
-    linked = find_group(view, group.services[0], [*SERVICE_LINKS, Link.MONITOR])
-    return NodeAffinity(preferred=_nodes_for_whole_group(view, linked))
 
 
 def _prefer_group_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> NodeAffinity:
