@@ -34,6 +34,10 @@ MAX_PLACEMENT_PREFERENCES = 50  # the scheduler recurses once for each
 MAX_ERROR_PAGE_SIZE = 60 << 10  # bytes; the largest page determines HAProxy's buffer size for every connection
 
 
+class LimitExceeded(InvalidArgument):
+    """An input exceeds a limit that a daemon's settings can raise."""
+
+
 class InputLimits(NamedTuple):
     tasks_per_node: int = 5000  # desired tasks of all services, per node
     completions: int = 100_000  # per job; each completion retains a task record
@@ -92,10 +96,10 @@ def out_of_range_message(number: int, allowed: range) -> str:
 
 
 def check_limit(name: str, value: int, description: str, *, multiplier: int = 1) -> None:
-    """Raise InvalidArgument if `value` exceeds the limit `name` times `multiplier`. `description` starts the message."""
+    """Raise LimitExceeded if `value` exceeds the limit `name` times `multiplier`. `description` starts the message."""
     limit = getattr(_current, name) * multiplier
     if value > limit:
-        raise InvalidArgument(
+        raise LimitExceeded(
             f"{description}, but the limit is {limit}: reduce it, or raise the limit with the daemon option "
             f"--limits {_SETTING_NAMES[name]}=NUMBER"
         )

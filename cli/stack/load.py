@@ -48,6 +48,10 @@ def load_and_announce_project(
         sys.stderr.write(warnings.getvalue())
     if project.compose.jobs and not project.compose["services"]:
         raise CliError("the project has nothing to deploy: start a manual job with `shoal compose run JOB`")
+    if project.compose.jobs:
+        from cli.stack.offline_checks import check_manual_jobs  # importing it is slow
+
+        check_manual_jobs(project)
     _warn_about_unreadable_repository(project)
     warn_about_env_files(project)
     return project

@@ -35,7 +35,7 @@ _INHERITED_KEYS = (
 _INHERITED_NETWORK_KEYS = ("driver_opts", "gw_priority", "interface_name", "priority")  # no aliases or addresses
 _REPORTED_KEYS = ("user", "cap_drop", "read_only", "entrypoint", "command")  # often the cause of a hook's failure
 _FINGERPRINT_KEYS = ("image", "command", "entrypoint", "pre_start")
-_JOB_SETTING = re.compile(r"(services\..+?)-pre_start-(\d+)(\.[^.\[]+)")
+_JOB_SETTING = re.compile(r"(services\..+?)-pre_start-(\d+)(\.[^.\[]+|$)")
 
 
 def expand_pre_start_hooks(project: str, services: Mapping[str, Entry]) -> dict[str, Entry]:

@@ -1,4 +1,4 @@
-"""Parses and evaluates Swarm placement constraints such as `node.labels.zone == eu`.
+"""Evaluates Swarm placement constraints such as `node.labels.zone == eu`.
 
 The keys are node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, node.labels.<key> and
 engine.labels.<key>. As in SwarmKit, values are compared case-insensitively.
@@ -7,19 +7,14 @@ engine.labels.<key>. As in SwarmKit, values are compared case-insensitively.
 from __future__ import annotations
 
 import ipaddress
-import re
 from collections.abc import Callable
 from functools import lru_cache
 
-from common.errors import InvalidArgument
 from common.model import Node
 from common.model.shared import Platform
+from common.notation.constraints import split_constraint
 from common.text.platforms import normalize_architecture
 
-_KEY_PATTERN = re.compile(r"[a-z_][a-z0-9\-_.]+", re.IGNORECASE)
-_VALUE_PATTERN = re.compile(r"[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+", re.IGNORECASE)
-NODE_ATTRIBUTES = ("node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch")
-_LABEL_PREFIXES = ("node.labels.", "engine.labels.")
 AttributeGetter = Callable[[Node], str | None]
 
 
@@ -41,11 +36,7 @@ class PlacementConstraint:
 @lru_cache(maxsize=4096)
 def parse_constraint(text: str) -> PlacementConstraint:
     """Parse a constraint expression. Raises InvalidArgument if it is malformed."""
-    for operator in ("==", "!="):
-        key, separator, value = (part.strip() for part in text.partition(operator))
-        if separator:
-            return PlacementConstraint(_validate_key_and_value(text, key, value), operator == "==", value)
-    raise InvalidArgument(f"invalid placement constraint {text!r}: constraint expected one operator from ==, !=")
+    return PlacementConstraint(*split_constraint(text))
 
 
 def fits_platform(node: Node, platforms: list[Platform]) -> bool:
@@ -64,20 +55,6 @@ def fits_platform(node: Node, platforms: list[Platform]) -> bool:
 
 def format_platform(platform: Platform) -> str:
     return f"{platform.os or 'linux'}/{normalize_architecture(platform.architecture)}"
-
-
-def _validate_key_and_value(text: str, raw_key: str, value: str) -> str:
-    """Validate a constraint's key and value, and return the key for lookup. Only label keys are case-sensitive."""
-    key = raw_key.lower()
-    label = any(key.startswith(prefix) and key != prefix for prefix in _LABEL_PREFIXES)
-    if not _KEY_PATTERN.fullmatch(raw_key) or not (label or key in NODE_ATTRIBUTES):
-        raise InvalidArgument(
-            f"invalid placement constraint {text!r}: key '{raw_key}' is invalid,"
-            f" use {', '.join(NODE_ATTRIBUTES)}, node.labels.<key> or engine.labels.<key>"
-        )
-    if not _VALUE_PATTERN.fullmatch(value):
-        raise InvalidArgument(f"invalid placement constraint {text!r}: value '{value}' is invalid")
-    return raw_key if label else key
 
 
 _ATTRIBUTE_GETTERS: dict[str, AttributeGetter] = {

@@ -48,6 +48,7 @@ from common.project_paths import stack_of_project_volume
 from common.reasons import Reason
 from common.specs.bind_mounts import monitors_host
 from common.specs.docker_socket import is_docker_socket_mount
+from common.specs.ports import claimed_ports
 from common.web.hostname_lists import find_listing_route
 from common.web.service_routes import (
     covering_wildcard,
@@ -270,15 +271,6 @@ def networks_of_service(service: Service) -> Iterable[str]:
     """Return the IDs of the networks that the service uses, through its spec or a virtual IP."""
     attachments = (*service.spec.task_template.networks, *service.spec.networks)
     return dict.fromkeys((*(n.target for n in attachments), *(vip.network_id for vip in service.endpoint.virtual_ips)))
-
-
-def claimed_ports(ports: Iterable[PortConfig]) -> Iterator[PortConfig]:
-    """Yield the node ports that `ports` occupy: published ports and health ports."""
-    for port in ports:
-        if port.published_port:
-            yield port
-        if port.health_port:
-            yield PortConfig(published_port=port.health_port)
 
 
 def ports_of_service(service: Service) -> Iterable[PortConfig]:

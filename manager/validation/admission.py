@@ -18,6 +18,7 @@ from common.compose.sidecars import list_owner_names
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import ContainerSpec, Service, ServiceSpec, UpdateStatus, Version
 from common.model.service import JobStatus
+from common.validation.service import check_service_spec, is_same_service_mode
 from common.web.service_routes import explicit_web_routes, route_hostnames
 from manager.state.grants import create_repository_caller, name_update_author
 from manager.state.scoped_view import view_for_references
@@ -82,7 +83,6 @@ from manager.validation.references import (
     referenced_object_ids,
     resolve_references,
 )
-from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
 from manager.validation.shared_middlewares import record_middleware_roles, stack_of
 from manager.validation.sidecars import check_confined_version, check_sidecar_group

@@ -12,12 +12,13 @@ from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Cluster, Service, ServiceSpec, Task
 from common.notation.web import normalize_hostname
 from common.protocol.node_access import DEFAULT_API_PORT, parse_api_port
+from common.specs.ports import claimed_ports
 from common.web.service_routes import explicit_web_routes, is_private_hostname, route_hostnames
 from manager.state.services.dependencies import is_update_in_progress
 from manager.state.services.stable_version import is_unproven
 from manager.state.web.dashboard_domain import list_dashboard_hostnames, list_protected_ports, list_proxy_ports
 from manager.store.base import Change, PutObject, StoreView
-from manager.store.indices import claimed_ports, port_key
+from manager.store.indices import port_key
 
 
 class ServiceConflict(NamedTuple):

@@ -10,11 +10,11 @@ from common.ids import check_name
 from common.model import IPAMPool, Network, NetworkSpec, Node
 from common.model.network import BUILD_NETWORK_NAME, ENCRYPTED
 from common.net.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
+from common.validation.names import check_labels
 from manager.scheduling.allocator.networks import VNI_OPTION, subnets_with_networks
 from manager.scheduling.allocator.services import all_published_ports
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
-from manager.validation.names import check_labels
 from manager.validation.references import reserved_ports
 
 Subnet = IPv4Network | IPv6Network

@@ -27,6 +27,7 @@ from common.model import (
 from common.model.kinds import kind_noun
 from common.notation.web import normalize_hostname
 from common.previews import iter_preview_prefixes
+from common.validation.service import MIN_CPUS, MIN_MEMORY
 from manager.registry.queries import repository_names
 from manager.state.bootstrap import is_predefined_network
 from manager.state.constraints import parse_constraint
@@ -35,7 +36,6 @@ from manager.state.previews.previews import find_group_of_stack, find_reserving_
 from manager.state.references import find_references
 from manager.state.scoped_view import StackOwnership
 from manager.store.base import StoreView
-from manager.validation.service import MIN_CPUS, MIN_MEMORY
 
 MAX_GROUP_NAME_LENGTH = 30  # a service's name, which starts with it, has at most 63 characters
 MAX_LIST_LENGTH = 100

@@ -29,6 +29,7 @@ from common.model.registry import repository_object_id
 from common.model.service import NetworkAttachmentConfig
 from common.net.registry_address import LOOPBACK_REGISTRY
 from common.notation.macs import ip_from_mac, mac_conflict_message, parse_mac
+from common.specs.ports import claimed_ports
 from common.text.addresses import split_address
 from common.text.image_reference import parse_reference
 from common.web.service_routes import route_secret_and_config_ids
@@ -37,13 +38,7 @@ from manager.state.lookup import find_object, node_name, redact_if_hidden
 from manager.state.scoped_view import caller_owns_name, describe_shared_alternative
 from manager.state.services.released_ports import has_released_ports
 from manager.store.base import StoreView
-from manager.store.indices import (
-    claimed_ports,
-    port_key,
-    ports_of_service,
-    referenced_config_ids,
-    referenced_secret_ids,
-)
+from manager.store.indices import port_key, ports_of_service, referenced_config_ids, referenced_secret_ids
 from manager.validation.web import check_proxy_port_conflict
 
 FileT = TypeVar("FileT", Secret, Config)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from common.errors import InvalidArgument, Unsupported
 from common.model import ConfigSpec, SecretSpec
 from common.model.secret import MAX_CONFIG, MAX_SECRET
-from manager.validation.names import check_labels, check_secret_or_config_name
+from common.validation.names import check_labels, check_secret_or_config_name
 
 
 def check_secret(spec: SecretSpec) -> None:

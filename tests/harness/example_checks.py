@@ -12,7 +12,7 @@ from common.api.parse import convert_json_object
 from common.compose.project import translate_project
 from common.errors import InvalidArgument
 from common.model import ServiceSpec
-from manager.validation.service import check_service_spec
+from common.validation.service import check_service_spec
 
 
 def shoal_commands(example: str) -> Iterator[list[str]]:

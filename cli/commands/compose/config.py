@@ -21,17 +21,16 @@ from cli.image_digest import resolve_image_digest
 from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.table import render_table
-from cli.stack.build.config import check_build_keys
 from cli.stack.checkout.shared_images import built_image_name, find_image_building_services, normalize_image_name
 from cli.stack.checkout.variables import with_stored_variables
+from cli.stack.offline_checks import check_manual_jobs, find_service_errors, list_enabled_jobs
 from cli.stack.options import project_options_from
 from common.compose.names import Sections
-from common.compose.project import translate_project
 from common.compose.used_resources import find_used_resources
 from common.compose.values import as_str_list
 from common.composefile.interpolate import describe_variables
 from common.composefile.jobs import JOBS_KEY
-from common.composefile.normalize import apply_profiles, normalize_project
+from common.composefile.normalize import normalize_project
 
 _UNHASHED_KEYS = ("build", "depends_on", "develop", "profiles", "pull_policy", "scale")  # as in Compose
 
@@ -114,25 +113,10 @@ def _load(loader: ProjectLoader, flags: _ConfigFlags) -> ComposeProject:
         return loader.load_uninterpolated()
     project = loader.load(checks_dependencies=not flags.no_consistency)
     if not flags.no_consistency:
-        _check_translation(project, flags)
+        errors = find_service_errors(project, _normalize(project, flags), trusts_variables=flags.stored)
+        raise_compose_errors(errors, project.compose, EXIT_INVALID_COMPOSE)
+        check_manual_jobs(project)
     return project
-
-
-def _check_translation(project: ComposeProject, flags: _ConfigFlags) -> None:
-    """Raise CliError for the keys and values that the managers would reject, except those that stored variables may correct."""
-    sections = _normalize(project, flags)
-    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        for name, service in sections["services"].items():
-            check_build_keys(service.get("build"), f"services.{name}.build")
-
-    services = {
-        name: {**service, "image": built_image_name(project, name)} if service.get("build") else service
-        for name, service in sections["services"].items()
-    }
-    errors = translate_project(project.name, {**sections, "services": services}).errors
-    if not flags.stored:
-        errors = [error for error in errors if not project.compose.has_unset_variable(error.where)]
-    raise_compose_errors(errors, project.compose, EXIT_INVALID_COMPOSE)
 
 
 def _normalize(project: ComposeProject, flags: _ConfigFlags) -> Sections:
@@ -147,7 +131,7 @@ def _normalize(project: ComposeProject, flags: _ConfigFlags) -> Sections:
 
 def _format_project(session: CliSession, project: ComposeProject, flags: _ConfigFlags) -> str:
     if not project.only:
-        project = project._replace(compose=project.compose.with_manual_jobs(_list_enabled_jobs(project)))
+        project = project._replace(compose=project.compose.with_manual_jobs(list_enabled_jobs(project)))
     selected = {name: project.compose["services"][name] for name in project.only or project.compose["services"]}
     pinned = {}
     if flags.resolve_image_digests or flags.lock_image_digests:
@@ -166,15 +150,6 @@ def _format_project(session: CliSession, project: ComposeProject, flags: _Config
     written = {name: jobs[name].definition | pinned.get(name, {}) for name in selected if name in jobs}
     sections = {**project.compose.sections, **_split_jobs(project, selected | written)}
     return render_compose_sections(sections, name=project.name, interpolated=not flags.no_interpolate, as_json=as_json)
-
-
-def _list_enabled_jobs(project: ComposeProject) -> list[str]:
-    compose = project.compose
-    profiles = ",".join(project.options.profiles) or compose.env.get("COMPOSE_PROFILES", "")
-    jobs = compose.with_services({name: job.service for name, job in compose.jobs.items()})
-    with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
-        enabled, _ = apply_profiles(jobs, profiles, checks_dependencies=False)
-    return [*enabled["services"]]
 
 
 def _split_jobs(project: ComposeProject, entries: Mapping[str, dict[str, Any]]) -> Sections:

@@ -16,6 +16,7 @@ from common.model import Cluster, Node, NodeSpec
 from common.protocol.node_access import API_HOST_LABEL, is_valid_api_host
 from common.protocol.node_data import DataLossWarnings
 from common.protocol.wire import LOAD_BALANCER_NOTICE_TIME, LoadRequest
+from common.validation.names import check_labels
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.auth.ca import removal
@@ -29,7 +30,6 @@ from manager.state.removal.node_data import (
     record_node_losses,
 )
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.names import check_labels
 
 DEMOTE_SELF_PATH = "/shoal/v1/members/farewell"
 REMOVE_LOST_MANAGERS_PATH = "/shoal/v1/members/forced"  # outside the paths exposed to clients

@@ -9,8 +9,8 @@ from itertools import chain, islice
 from common.masking import mask_url_query
 from common.model import EPOCH, Node, Service, Task, TaskState
 from common.protocol.wire import LoadReport, MetricRequest
+from common.specs.autoscale import is_per_task_metric
 from manager.state.lookup import node_name
-from manager.state.tasks.scale import is_per_task_metric
 from manager.state.tasks.slots import group_by_slot, is_waiting_for_node, should_task_run
 from manager.state.tasks.specs import task_template_at_version
 from manager.store.base import StoreView

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from common.masking import mask_url_query
 from common.model import Autoscale
-from manager.state.tasks.scale import is_per_task_metric
+from common.specs.autoscale import is_per_task_metric
 
 TOLERANCE = 0.1  # relative deviation from the target that is ignored
 CPU, MEMORY, CUSTOM_METRIC = "CPU", "memory", "number"  # CPU and memory are percentages

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from common.model import Service, Task
 from common.model.service import ScalingStatus
 from common.protocol.wire import LoadReport, LoadRequest, MetricRequest
+from common.specs.autoscale import utilization_baseline
 from manager.controllers.autoscale.metrics import (
     autoscaled_services,
     current_tasks,
@@ -32,7 +33,7 @@ from manager.controllers.autoscale.policy import (
 )
 from manager.state.lookup import proxy_node_ids
 from manager.state.services.dependencies import is_update_in_progress
-from manager.state.tasks.scale import utilization_baseline, wakes_on_request
+from manager.state.tasks.scale import wakes_on_request
 from manager.state.tasks.slots import desired_replicas
 from manager.state.tasks.specs import task_template_at_version
 from manager.store.base import StoreView

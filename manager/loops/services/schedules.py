@@ -21,10 +21,10 @@ from msgspec.structs import replace
 from common.model import Service, Task
 from common.model.service import REPLACE_RUN, JobRun, Schedule
 from common.model.task import UNKNOWN_EXIT_CODE
+from common.specs.cron import has_fixed_times, last_scheduled_time, next_scheduled_time
 from manager.loops.base import Requeue
 from manager.loops.tasks.reaper import task_history_limit
 from manager.state.backups.rehearsal import REHEARSAL_REASON, is_rehearsal
-from manager.state.tasks.cron import has_fixed_times, last_scheduled_time, next_scheduled_time
 from manager.state.tasks.runs import (
     RUNNING,
     SKIPPED,

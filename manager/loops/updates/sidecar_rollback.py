@@ -7,13 +7,14 @@ from msgspec.structs import replace
 from common.compose.service_names import compose_service_key
 from common.compose.sidecars import list_group_owner_names
 from common.model import ContainerSpec, PortConfig, Service, ServiceSpec, Stack
+from common.specs.ports import claimed_ports
 from common.specs.single_node import NAMESPACE_FIELDS, referenced_service
 from common.web.service_routes import explicit_web_routes
 from manager.state.progress_lookup import progress_in_revision
 from manager.state.tasks.sidecars import find_owner, is_one_off_command, list_linked_services
 from manager.state.tasks.specs import is_same_task_template
 from manager.store.base import StoreView
-from manager.store.indices import claimed_ports, port_key
+from manager.store.indices import port_key
 
 
 def list_old_and_new_members(view: StoreView, stack: Stack, service: Service, updated: set[str]) -> list[Service]:

@@ -11,12 +11,13 @@ from msgspec.structs import replace
 from common.compose.names import STACK_LABEL
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Endpoint, EndpointSpec, Network, PortConfig, Service, VirtualIP
+from common.specs.ports import claimed_ports
 from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.state.services.released_ports import find_port_rivals, has_released_ports
 from manager.state.tasks.specs import uses_ingress
 from manager.state.web.dashboard_domain import list_protected_ports
 from manager.store.base import StoreView
-from manager.store.indices import claimed_ports, ports_of_service
+from manager.store.indices import ports_of_service
 
 DYNAMIC_PORTS = range(30000, 32768)
 _PortIdentity = tuple[str, str, int, str]  # name, protocol, target, mode

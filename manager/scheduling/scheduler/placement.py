@@ -10,8 +10,8 @@ import heapq
 from collections.abc import Callable, Sequence
 
 from common.model import Node, TaskSpec
+from common.notation.constraints import NODE_ATTRIBUTES
 from manager.scheduling.scheduler.usage import NodeLoad
-from manager.state.constraints import NODE_ATTRIBUTES
 
 NodePredicate = Callable[[NodeLoad], bool]
 

@@ -7,6 +7,7 @@ from functools import partial
 
 from common.compose.errors import ComposeError
 from common.model import Node, Service, ServiceSpec, Task
+from common.specs.ports import claimed_ports
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.plans.plan import DeployRejected
 from manager.stacks.plans.translate import PreparedDeployment
@@ -16,7 +17,7 @@ from manager.state.software import is_data_store, run_same_program, run_server_c
 from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.data_directories import find_data_directories, find_data_mounts
 from manager.store.base import StoreView
-from manager.store.indices import claimed_ports, port_key
+from manager.store.indices import port_key
 from manager.validation.web import have_conflicting_routes
 
 

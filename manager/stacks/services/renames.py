@@ -15,6 +15,8 @@ from common.compose.service_names import SERVICE_KEY_LABEL
 from common.model import ContainerSpec, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import writable_host_paths
+from common.specs.ports import claimed_ports
+from common.validation.service import is_same_service_mode
 from common.web.service_routes import explicit_web_routes
 from manager.state.grants import name_update_author
 from manager.state.images import pull_credentials
@@ -25,8 +27,7 @@ from manager.state.tasks.slots import has_job_mode
 from manager.state.vault import Vault
 from manager.state.volumes.slot_pins import current_slot_pins
 from manager.store.base import Change, PutObject, StoreView
-from manager.store.indices import claimed_ports, port_key
-from manager.validation.service import is_same_service_mode
+from manager.store.indices import port_key
 
 # Maps each port, route, volume and host path that a service uses to its path in the container, or to "" if it has none.
 Claims = dict[str, str]

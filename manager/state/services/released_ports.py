@@ -11,11 +11,12 @@ from collections.abc import Iterator
 from common.compose.runtime_policy import runtime_policy
 from common.model import PortConfig, Service, Task
 from common.one_off import ONE_OFF_LABEL
+from common.specs.ports import claimed_ports
 from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.stop_order import may_stop_tasks
 from manager.state.tasks.slots import desired_replicas, group_by_slot, has_job_mode, is_slot_finished, should_task_run
 from manager.store.base import StoreView
-from manager.store.indices import claimed_ports, port_key
+from manager.store.indices import port_key
 
 
 def has_released_ports(view: StoreView, service: Service) -> bool:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from common.model import Node, Service, Task, TaskState, Version
 from common.model.service import FORBID, REPLACE_RUN, JobRun, JobStatus
-from manager.state.tasks.cron import next_scheduled_time
+from common.specs.cron import next_scheduled_time
 from manager.state.tasks.slots import (
     FAILURE_STATES,
     can_keep_tasks,

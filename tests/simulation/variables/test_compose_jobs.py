@@ -43,6 +43,28 @@ def test_up_schedules_jobs_but_never_runs_a_manual_one(shop: Checkout) -> None:
     assert list_services(shop) == {"db"}
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ("restart: always", "deploy: {placement: {constraints: [zone]}}", "services.db: invalid placement constraint"),
+        ("@every 1m", "61 * * * *", "jobs.report: invalid schedule"),
+        ("depends_on: [db]", "mem_limit: much", "jobs.seed.mem_limit"),
+        ("depends_on: [db]", "mem_limit: 1k", "jobs.seed: invalid memory value"),
+    ],
+)
+def test_config_and_plan_reject_the_same_files(shop: Checkout, old: str, new: str, message: str) -> None:
+    shop.write({"compose.yaml": FILE.replace(old, new).replace("${KEY}", "value")})
+    for command in ("compose config", "plan"):
+        assert message in shop.shoal(command, 15)
+
+
+def test_manual_job_may_lack_its_files_variables_and_profiles_until_it_runs(shop: Checkout) -> None:
+    file = FILE.replace("depends_on: [db]", "depends_on: [tool], env_file: seed.env, mem_limit: '${MEMORY}m'")
+    shop.write({"compose.yaml": file.replace("jobs:", "  tool: {image: db, profiles: [tools]}\njobs:")})
+    shop.shoal("compose config -q")
+    shop.shoal("up --wait")
+
+
 def test_run_starts_a_manual_job_with_its_services(shop: Checkout) -> None:
     job = shop.shoal("compose run -d seed").split()[-1].removeprefix("shop_")
     assert list_services(shop) == {"db", job}

@@ -129,6 +129,9 @@ def test_missing_env_file_fails_only_if_it_is_needed(config: Config) -> None:
         ("mem_limit: much", "services.web.mem_limit"),
         ("use_api_socket: true", "not supported: the API socket"),
         ("build: {privileged: true}", "not supported: build steps get no extra privileges"),
+        ("deploy: {placement: {constraints: [node.role]}}", "services.web: invalid placement constraint"),
+        ("x-shoal: {schedule: '61 * * * *'}", "services.web: invalid schedule"),
+        ("mem_limit: 1k", "Must be at least 4MiB"),
     ],
 )
 def test_what_a_deploy_rejects_is_rejected(setting: str, message: str, config: Config, daemon: FakeDaemon) -> None:
@@ -136,6 +139,12 @@ def test_what_a_deploy_rejects_is_rejected(setting: str, message: str, config: C
     assert message in config("--quiet", 15)
     assert config("--no-consistency --services") == "web\n"
     assert not daemon.lines
+
+
+def test_limit_that_a_cluster_can_raise_is_not_checked(config: Config) -> None:
+    service = {"image": "app", "dns_search": [f"zone{number}.example" for number in range(1001)]}
+    Path("compose.yaml").write_text(json.dumps({"services": {"web": service}}))
+    config("--quiet")
 
 
 def test_setting_that_a_stored_variable_may_complete_is_accepted(config: Config) -> None:
@@ -156,6 +165,12 @@ def test_hook_setting_that_a_stored_variable_may_complete_is_accepted(settings: 
 
     Path("compose.yaml").write_text(f"services: {{web: {{image: app, {settings.replace('${MEMORY}', 'much')}}}}}")
     assert "web-pre_start-0.mem_limit" in config("--quiet", 15)
+
+
+def test_constraint_that_a_stored_variable_may_complete_is_accepted(config: Config) -> None:
+    settings = "deploy: {placement: {constraints: ['node.id==${NODE}']}}, pre_start: [{command: migrate}]"
+    Path("compose.yaml").write_text(f"services: {{web: {{image: app, {settings}}}}}")
+    config("--quiet")
 
 
 def test_jobs_are_printed_as_jobs(config: Config) -> None:

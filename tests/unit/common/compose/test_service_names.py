@@ -7,8 +7,8 @@ from common.compose.names import STACK_LABEL
 from common.compose.project import translate_project
 from common.compose.service_names import SERVICE_KEY_LABEL, cluster_service_name, compose_service_key
 from common.model import ServiceSpec
+from common.validation.names import check_service_name
 from manager.store.indices import qualify_service_name
-from manager.validation.names import check_service_name
 
 UNUSUAL_KEYS = ("laravel.test", "laravel-test", "laravel.test.", "web_", "web-", "x" * 59, "x" * 60, "." * 200)
 

@@ -10,13 +10,13 @@ from common.compose.runtime_policy import MAX_READY_TIMEOUT, parse_ready_timeout
 from common.errors import InvalidArgument, Unsupported
 from common.model import EndpointSpec, PortConfig, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import OVERLAPS, Limit, Placement, Reservation, ResourceRequirements, TaskRestartPolicy
-from manager.state.constraints import parse_constraint
-from manager.state.tasks import cron
-from manager.store.indices import claimed_ports
-from manager.validation.autoscale import check_autoscale
-from manager.validation.container import check_container_spec
-from manager.validation.names import check_labels, check_service_name
-from manager.validation.web import check_routes
+from common.notation.constraints import split_constraint
+from common.specs import cron
+from common.specs.ports import claimed_ports
+from common.validation.autoscale import check_autoscale
+from common.validation.container import check_container_spec
+from common.validation.names import check_labels, check_service_name
+from common.validation.routes import check_routes
 
 MIN_CPUS = 1_000_000  # in units of 1e-9 CPUs
 MIN_MEMORY = 4 << 20  # bytes
@@ -138,7 +138,7 @@ def _check_restart(policy: TaskRestartPolicy) -> None:
 
 def _check_placement(placement: Placement) -> None:
     for constraint in placement.constraints:
-        parse_constraint(constraint)
+        split_constraint(constraint)
     for preference in placement.preferences:
         if preference.spread is None or not preference.spread.spread_descriptor:
             raise InvalidArgument("invalid placement preference: Spread.SpreadDescriptor is required")

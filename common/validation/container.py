@@ -17,7 +17,7 @@ from common.specs.single_node import is_shared_mode, is_valid_volume_source
 from common.specs.volume_labels import parse_placement_spec, volume_placement_labels
 from common.specs.volume_placement import is_placeable_volume
 from common.text.image_reference import parse_reference
-from manager.validation.names import check_labels
+from common.validation.names import check_labels
 
 MILLISECOND = 1_000_000
 PULL_POLICIES = ("missing", "always", "never")
