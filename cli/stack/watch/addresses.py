@@ -94,5 +94,9 @@ def _wait_for_ports(client: DaemonClient, stack: str, listed: Sequence[Service])
 def _has_allocated_ports(service: Service) -> bool:
     """Return whether all published ports are assigned. Host-mode ports are exempt, because each task's node assigns them."""
     desired = (service["Spec"].get("EndpointSpec") or {}).get("Ports") or []
-    assigned = (service.get("Endpoint") or {}).get("Ports") or []
+    endpoint = service.get("Endpoint") or {}
+    if endpoint.get("Spec", {}).get("Ports", []) != desired:  # the ports of the previous spec
+        return False
+
+    assigned = endpoint.get("Ports") or []
     return len(assigned) >= len(desired) and all(p.get("PublishedPort") or p["PublishMode"] == "host" for p in assigned)

@@ -21,6 +21,7 @@ from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.watch import monitor
 from cli.stack.watch.addresses import print_service_addresses, service_addresses
 from cli.stack.watch.monitor import DeploymentMonitor
+from common.compose.labels import STACK_LABEL
 from common.composefile.dotenv import read_dotenv
 from common.composefile.load import MergedComposeFiles
 from common.errors import InvalidArgument
@@ -276,6 +277,31 @@ def test_up_does_not_wait_for_the_approval_of_a_dependency(capsys: pytest.Captur
     assert watch.wait_until_converged(StatusLines(["web"], live=False), timeout=0.01, strict=True)
     DeploymentMonitor(client, plan).wait_until_started(StatusLines(["web"], live=False))
     assert "".join(capsys.readouterr()).count("approve db") == 2
+
+
+@pytest.mark.parametrize(("published", "expected"), [([8081], "web  http://localhost:8081\n"), ([], "")])
+def test_addresses_wait_until_changed_ports_are_allocated(
+    published: list[int], expected: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def ports(numbers: list[int]) -> dict[str, Any]:
+        port = {"Protocol": "tcp", "PublishMode": "ingress", "TargetPort": 80}
+        return {"Ports": [{**port, "PublishedPort": number} for number in numbers]}
+
+    def service(allocated: list[int]) -> dict[str, Any]:
+        spec = {"Name": "shop_web", "Labels": {STACK_LABEL: "shop"}, "EndpointSpec": ports(published)}
+        return {"ID": "web", "Spec": spec, "Endpoint": {"Spec": ports(allocated), **ports(allocated)}}
+
+    client = SimpleNamespace(
+        host="localhost",
+        clock=SimpleNamespace(monotonic=lambda: 0, sleep=lambda _: None),
+        prefetch=lambda _: nullcontext(),
+        get=lambda path, **_: [service(published)] if path == "/services" else {"Warnings": []},
+    )
+    node: Any = SimpleNamespace(is_only_node=True, client=client)
+
+    print_service_addresses(node, "shop", ["web"], listed=[service([8080])])
+
+    assert capsys.readouterr().err == expected
 
 
 def test_service_addresses_include_routes_and_published_ports() -> None:
