@@ -20,6 +20,7 @@ from common.auth import route_policy  # noqa: E402
 from common.auth.caller import DEPLOY, METRICS, VIEW  # noqa: E402
 from common.auth.role_permissions import KIND_PERMISSIONS, NO_ACCESS  # noqa: E402
 from common.settings import DaemonSettings  # noqa: E402
+from docs.admin_api import render_admin_api  # noqa: E402
 from docs.schema import render_schema  # noqa: E402
 from shoal.settings import SETTING_HELP  # noqa: E402
 
@@ -119,6 +120,7 @@ Admins can call every endpoint of the Engine API. The other [roles](../reference
 
 def pages() -> dict[str, str]:
     return {
+        "admin-api.md": render_admin_api(),
         "roles.md": ROLES_INTRO + "".join(_format_permission_rows()),
         "../internals/endpoints.md": ENDPOINTS_INTRO + "".join(_format_endpoint_rows()) + RESPONSE_TYPES,
         "x-shoal.schema.json": render_schema(),

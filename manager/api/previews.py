@@ -58,6 +58,9 @@ class PreviewsApi(Endpoints):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/previews`: Lists the [previews](previews.md), with `URLs`, the serving `Commit`, `State` and
+        `ExpiresAt`.
+        """
         previews = sorted(self._context.view.all(Preview), key=_numerical_order)
         if len(previews) <= MAX_INLINE_PREVIEWS:
             return http.json_response(_previews_json(self._context.store.view(), previews))
@@ -65,7 +68,10 @@ class PreviewsApi(Endpoints):
         return http.json_response(await asyncio.to_thread(_previews_json, frozen, previews))
 
     async def register(self, request: web.Request) -> web.Response:
-        """Create or renew a preview before its build, so that whatever a failed deploy leaves also expires."""
+        """Create or renew a preview before its build, so that whatever a failed deploy leaves also expires.
+
+        `POST /shoal/v1/cluster/previews/NAME`: Registers a preview before its images are built, or renews an existing one.
+        """
         name = request.match_info["name"]
         check_stack_access(name, caller.current_caller())
         await self._context.transact(lambda view: ([PutObject(register_preview(view, name, renews=True))], None))
@@ -73,7 +79,9 @@ class PreviewsApi(Endpoints):
         return http.json_response(_preview_json(view, _require_preview(view, name)))
 
     async def remove(self, request: web.Request) -> web.Response:
-        """Start the removal, which a control loop completes, and respond with the preview."""
+        """`DELETE /shoal/v1/cluster/previews/NAME`: Starts to remove a preview, and returns it. If you pass the preview's `ID`
+        in place of `NAME`, a newer preview with the same name is not removed.
+        """
 
         def build(view: StoreView) -> tuple[Sequence[Change], PreviewJson]:
             preview = _require_preview(view, request.match_info["name"])
@@ -93,16 +101,19 @@ class PreviewGroupsApi(Endpoints):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/preview-groups`: Lists the preview groups with their settings."""
         view = self._context.view
         groups = sorted(view.all(PreviewGroup), key=lambda group: group.spec.name)
         return http.json_response([_group_json(view, group.spec) for group in groups])
 
     async def inspect(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/preview-groups/NAME`: Returns a preview group."""
         view = self._context.view
         group = _require_group(view, request.match_info["name"])
         return http.json_response(_group_json(view, group.spec))
 
     async def create_or_update(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/preview-groups/NAME`: Creates a group, or changes the fields in the body."""
         name = request.match_info["name"]
         body = await http.read_json(request, PreviewGroupRequest)
         settings = {field: value for field, value in asdict(body).items() if value is not None}
@@ -119,7 +130,9 @@ class PreviewGroupsApi(Endpoints):
         return http.json_response(await self._context.transact(build, in_thread=True))
 
     async def remove(self, request: web.Request) -> web.Response:
-        """Delete a group without previews, its variables and its build cache."""
+        """`DELETE /shoal/v1/cluster/preview-groups/NAME`: Removes a group without previews, together with its variables and
+        build cache.
+        """
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             group = _require_group(view, request.match_info["name"])

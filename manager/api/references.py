@@ -36,10 +36,10 @@ class ReferencesApi(Endpoints):
         return [web.get(PATH, self.list)]
 
     async def list(self, request: web.Request) -> web.Response:
-        """List the services, stacks and preview groups that need a resource. `kind` and `name` narrow the list.
-
-        With `containers`, also list the standalone containers that are attached to a network, on any node.
-        With `registry`, list only those that would lose their image if `name` were removed from the cluster's registry.
+        """`GET /shoal/v1/cluster/references?kind=KIND&name=NAME`: Lists the services, stacks and preview groups that
+        [need a resource](cluster.md#cleanup). `kind` is `volume`, `image`, `secret`, `config`, `network` or `certificate`. Both
+        parameters are optional. `containers=1` adds the standalone containers on cluster networks. With `registry=1`, it lists
+        those that would lose their image if `NAME` were removed from the built-in registry.
         """
         kind = request.query.get("kind", "")
         if not (kinds := [known for known in get_args(ResourceKind) if kind in ("", known)]):

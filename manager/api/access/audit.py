@@ -53,7 +53,11 @@ class AuditApi(Endpoints):
         return [web.get(PATH, self.read, allow_head=False)]
 
     async def read(self, request: web.Request) -> web.StreamResponse:
-        """Stream the audit log. As in GET /events, `until` ends the stream and `since` requests past records."""
+        """Stream the audit log. As in GET /events, `until` ends the stream and `since` requests past records.
+
+        `GET /shoal/v1/cluster/audit`: Streams audit records. Takes `since`, `until` and `filters` as in `GET /events`. The
+        filters are `user`, `type`, `event` and `name`.
+        """
         if caller.current_caller().role != caller.ADMIN:
             raise Forbidden("reading the audit log requires the admin role")
         filters = QueryFilters.parse(request.query.get("filters"), _FILTERS)

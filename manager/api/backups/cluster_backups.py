@@ -39,10 +39,13 @@ class ClusterBackupScheduleApi(Endpoints):
         ]
 
     async def inspect(self, _: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/backup/schedule`: Returns the schedule of cluster backups."""
         return self._respond(_require_cluster(self._context.view))
 
     async def set_schedule(self, request: web.Request) -> web.Response:
-        """Create or replace the schedule, and request a backup."""
+        """`POST /shoal/v1/cluster/backup/schedule`: Creates or replaces the schedule, and requests a backup. With `NewKey`, the
+        response has the target's [new `Key`](backups.md#keys).
+        """
         body = await http.read_json(request, SetBackupScheduleRequest)
         _check_schedule(body.schedule)
         if body.new_key and body.passphrase:
@@ -51,7 +54,11 @@ class ClusterBackupScheduleApi(Endpoints):
         return await self._save_schedule(lambda _: body.schedule, passphrase, new_key=body.new_key)
 
     async def update_schedule(self, request: web.Request) -> web.Response:
-        """Change only the given settings, and request a backup."""
+        """`POST /shoal/v1/cluster/backup/schedule/update`: Creates the schedule or changes only the given settings, and
+        requests a backup. `To`, `Every` (`"6h"`), `Keep` (`"last=8,daily=7"`, or `""` for all) and `Passphrase` are text. To
+        change the target or retention, pass the `Schedule` that you read as `Previous`. The status is 409 if either has changed
+        since.
+        """
         body = await http.read_json(request, UpdateBackupScheduleRequest)
         return await self._save_schedule(
             lambda current: apply_schedule_update(current, body), body.passphrase.encode() or None
@@ -96,10 +103,13 @@ class ClusterBackupScheduleApi(Endpoints):
         return self._respond(*await self._context.transact(build))
 
     async def request_backup(self, _: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/backup/schedule/run`: Requests a cluster backup now."""
         cluster = await self._update_cluster(lambda _, cluster: _with_backup_request(cluster, _require_plan(cluster)))
         return self._respond(cluster)
 
     async def remove(self, _: web.Request) -> web.Response:
+        """`DELETE /shoal/v1/cluster/backup/schedule`: Removes the schedule."""
+
         def edit(_: StoreView, cluster: Cluster) -> Cluster:
             _require_plan(cluster)
             return replace(cluster, backup_plan=None, declines_backups=True, backup_status=ClusterBackupStatus())

@@ -37,7 +37,9 @@ class RebalanceApi(Endpoints):
         return [web.get(PATH, self.show), web.post(PATH, self.configure)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Return the rebalancing state. With `plan`, include the next moves, which requires a scan of all tasks."""
+        """`GET /shoal/v1/cluster/balance`: Returns the state of [rebalancing](cluster.md#rebalancing). `plan=1` also lists the
+        next 100 task moves, which requires a scan of all tasks.
+        """
         view = self._context.view
         cluster = next(iter(view.all(Cluster)))
         response: BalanceJson = {
@@ -52,6 +54,9 @@ class RebalanceApi(Endpoints):
         return http.json_response(response)
 
     async def configure(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/balance`: Starts rebalancing. The body `{"Now": true}` rebalances once, and
+        `{"Always": true}` rebalances whenever a node joins or recovers.
+        """
         body = await http.read_json(request, RebalanceRequest)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:

@@ -52,6 +52,9 @@ class EncryptionApi(Endpoints):
         return [web.get(PATH, self.show), web.post(PATH, self.switch)]
 
     async def show(self, _: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/encryption`: Reports whether the encryption of all overlay networks is `Enabled`. `Pending`
+        lists the nodes that have not switched yet, except those that are down.
+        """
         pending = await self._find_pending_nodes()
         enabled = cluster_settings(self._context.view).data_path_encryption
         response: EncryptionJson = {"Enabled": enabled, "Pending": pending}
@@ -75,6 +78,9 @@ class EncryptionApi(Endpoints):
         return sorted(pending)
 
     async def switch(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/encryption`: [Switches](networks.md#switch-an-existing-cluster) the encryption of all overlay
+        networks to the body's `Enabled`.
+        """
         body = await http.read_json(request, EncryptionRequest)
         await self._context.store.barrier()
         view = self._context.view

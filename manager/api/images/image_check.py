@@ -33,10 +33,13 @@ class ImageCheckApi(Endpoints):
         return [web.get(PATH, self.show), web.post(PATH, self.configure)]
 
     async def show(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/image-check`: Returns the last [image check](../guides/image-updates.md)."""
         return http.json_response(_image_check_json(next(iter(self._context.view.all(Cluster)))))
 
     async def configure(self, request: web.Request) -> web.Response:
-        """Turning the daily check off also clears its notices."""
+        """`POST /shoal/v1/cluster/image-check`: Requests an image check with the body `{"Now": true}`. `{"Daily": false}` turns
+        the daily one off, and clears its notices.
+        """
         body = await http.read_json(request, ImageCheckRequest)
 
         def build(view: StoreView) -> tuple[Sequence[Change], ImageCheckJson]:

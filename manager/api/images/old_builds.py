@@ -22,11 +22,16 @@ class OldBuildsApi(Endpoints):
         return [web.get(OLD_BUILDS_PATH, self.inspect), web.delete(OLD_BUILDS_PATH, self.remove)]
 
     async def inspect(self, _request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/old-builds`: Lists a development node's [old builds](disk.md#old-builds-on-a-development-node)
+        as `Digests`, `RegistrySize` and `EndedRollbacks`.
+        """
         _, report = _plan_removal(self._context.view)
         return http.json_response(report)
 
     async def remove(self, _request: web.Request) -> web.Response:
-        """Delete the registry's copies. The node's own go through POST /shoal/v1/images/prune."""
+        """`DELETE /shoal/v1/cluster/old-builds`: Deletes the old builds from the registry. Beforehand, send their `Digests` to
+        `POST /shoal/v1/images/prune`.
+        """
         return http.json_response(await self._context.transact(_plan_removal))
 
 

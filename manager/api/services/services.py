@@ -67,6 +67,32 @@ class ServicesApi(Endpoints):
         ]
 
     async def list(self, request: web.Request) -> web.Response:
+        """`GET /services?status=true`: Adds a `Health` object to each service, unless the `User-Agent` starts with
+        `Docker-Client/`:
+
+        * `State`: `well`: the service matches its spec, or was stopped on purpose. `changing`: it is converging. `troubled`: it
+          is blocked. `failing`: its tasks fail repeatedly. `failed`: it needs intervention, for example because its update is
+          paused or a failed task will not be restarted.
+        * `Why`: the reason for the state.
+        * `Wanted`, `Running`: the numbers of desired and running tasks.
+        * `Ready`: the number of tasks that run the current spec and are healthy, plus those in `Done`.
+        * `Done`: the number of tasks that have completed successfully and will not restart.
+        * `DependencyStopped`: whether the tasks wait for a dependency that is stopped.
+        * `DependencyFailed`: whether the tasks wait for a [dependency](services.md#startup-order) that has failed.
+
+        With `status=true&revision=N`, each service that is part of revision `N` of its stack also has a `Progress` object,
+        which describes its deploy in that revision. The object has an `Error`, the `TaskID` of a failed or slow task, and one
+        of these values as `State`:
+
+        * `deploying`: The service is starting, updating, waiting or stopped.
+        * `stable`: The service has worked for its monitor period.
+        * `completed`: The service has exited successfully.
+        * `skipped`: The service is a migration, which did not run because the revision is a rollback.
+        * `failed`: The service or one of its dependencies has failed, and the service has not been rolled back. It can still
+          become stable.
+        * `rolled back`: The service runs its last stable version again.
+        * `superseded`: The service was changed or removed before it had a result.
+        """
         filters = QueryFilters.parse(request.query.get("filters"), FILTERS)
         view = self._context.view
         ids, status = reference_filters.matching_service_ids(view, filters), http.query_bool(request, "status")

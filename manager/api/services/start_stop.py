@@ -57,7 +57,12 @@ class ServiceStartStopApi(Endpoints):
         ]
 
     async def stop_in_order(self, request: web.Request) -> web.Response:
-        """Mark all services as stopped. The control loops stop each one after its dependents."""
+        """Mark all services as stopped. The control loops stop each one after its dependents.
+
+        `POST /shoal/v1/cluster/services/stop`: Stops the `Services` in the body, in dependency order, and responds without
+        waiting for their tasks. A task that takes more than `Timeout` seconds to stop is killed. `IsNamed` means that the user
+        has named each service, which cancels a running job.
+        """
         body = await http.read_json(request, StopServicesRequest)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
@@ -70,7 +75,23 @@ class ServiceStartStopApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def start_together(self, request: web.Request) -> web.Response:
-        """Start all services or none. One-off commands are skipped, because they must not run twice."""
+        """Start all services or none. One-off commands are skipped, because they must not run twice.
+
+        `POST /shoal/v1/cluster/services/start`: Starts the `Services` in the body, in dependency order, and responds without
+        waiting for their tasks. One-off commands stay stopped, and so do migrations that a rollback skipped, unless the body
+        has `"RunSkipped": true`. The response has the IDs of the services that stay stopped in `Skipped`.
+
+        ```json
+        {"Services": ["shop_web", "shop_restore"], "Named": [], "Enabled": ["web"]}
+        ```
+
+        With `Named`, the [rule for finished and canceled jobs](service-selection.md#finished-and-canceled-jobs) applies too,
+        and `Notes` explains the skipped jobs.
+
+        * `Named`: The IDs or names of the services that the user has named. Without the field, all `Services` count as named.
+        * `Enabled`: The compose keys that the command's files enable. Without the field, the last deploy decides. A deploy with
+          `IsEdit` is an edited revision, so the last deploy from files decides.
+        """
         body = await http.read_json(request, StartServicesRequest)
 
         def build(view: StoreView) -> tuple[Sequence[Change], ServicesStartedJson]:
@@ -90,7 +111,11 @@ class ServiceStartStopApi(Endpoints):
         return http.json_response(await self._context.transact(build))
 
     async def plan_start(self, request: web.Request) -> web.Response:
-        """Return the jobs that a start would skip. `restart` needs them first, because it handles one service at a time."""
+        """Return the jobs that a start would skip. `restart` needs them first, because it handles one service at a time.
+
+        `POST /shoal/v1/cluster/services/plan-start`: Takes the body of `…/start`, and only returns the finished and canceled
+        jobs that it would skip.
+        """
         body = await http.read_json(request, StartServicesRequest)
 
         def build(view: StoreView) -> tuple[Sequence[Change], ServicesStartedJson]:

@@ -49,6 +49,10 @@ class StackBuildsApi(Endpoints):
         With `force` or corrected inputs, a commit that is already deployed is deployed again. With `approve`, an admin accepts
         the changes that deploy users have made so far. With `yes`, the commit that is blocked now is built again, and no check stops it.
         With `accept-host-key`, an admin accepts the repository's changed SSH host key.
+
+        `POST /shoal/v1/cluster/stacks/NAME/sync`: Has the leader poll the followed repository now. `force`, `approve`,
+        `accept-host-key` and `yes` are the flags of `shoal stack sync`. With `yes=1`, `ConfirmedCommit` names the
+        [blocked commit](gitops.md#blocked-commits) that is let through, and is empty if there is none.
         """
         name = request.match_info["name"]
         check_stack_access(name, caller.current_caller())
@@ -70,6 +74,9 @@ class StackBuildsApi(Endpoints):
         return http.json_response(await self._context.transact(build))
 
     async def show_review(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/stacks/NAME/review`: Returns the [changes of deploy users](gitops.md#review-changes), with the
+        values of the variables and a `Fingerprint`.
+        """
         await self._context.store.barrier()
         view = self._context.view
         stack = require_followed_stack(view, request.match_info["name"])
@@ -78,7 +85,9 @@ class StackBuildsApi(Endpoints):
         return response
 
     async def approve_review(self, request: web.Request) -> web.Response:
-        """Sync with `approve`, unless something has changed since the review with this `fingerprint`."""
+        """`POST /shoal/v1/cluster/stacks/NAME/review/approve?fingerprint=…`: Syncs with `approve`. Fails with status 409 if
+        anything has changed since that review.
+        """
         fingerprint = request.query.get("fingerprint")
         if not fingerprint:
             raise InvalidArgument("the parameter fingerprint is missing: pass the Fingerprint of the review")
@@ -91,7 +100,11 @@ class StackBuildsApi(Endpoints):
         return http.json_response(await self._context.transact(build))
 
     async def cancel_build(self, request: web.Request) -> web.Response:
-        """Cancel an unfinished build, and return it. The leader then stops its processes. `by` names a local caller."""
+        """Cancel an unfinished build, and return it. The leader then stops its processes. `by` names a local caller.
+
+        `POST /shoal/v1/cluster/stacks/NAME/builds/NUMBER/cancel`: [Cancels that build](gitops.md#cancel-a-build), and returns
+        it. Fails with status 409 if it has ended.
+        """
         name = request.match_info["name"]
         check_stack_access(name, caller.current_caller())
         user = revision_author(request.query.get("by", "")) or caller.current_caller().name
@@ -117,7 +130,10 @@ class StackBuildsApi(Endpoints):
         return http.json_response(response)
 
     async def inspect_build(self, request: web.Request) -> web.Response:
-        """Return a build with its `Log`. To get only what is new, pass an earlier response's `LogSize` as `offset`."""
+        """`GET /shoal/v1/cluster/stacks/NAME/builds/NUMBER?offset=BYTES`: Returns a
+        [commit's build](gitops.md#builds-of-commits) with its `Log`. To get only what is new, pass an earlier response's
+        `LogSize` as `offset`.
+        """
         stack = self._require_stack(request)
         build = _require_build(stack, request.match_info["id"])
         offset = max(http.query_int(request, "offset") or 0, 0)

@@ -57,7 +57,32 @@ class StackRemovalApi(Endpoints):
         ]
 
     async def take_down(self, request: web.Request) -> web.Response:
-        """Remove services in order: each one stops after its dependents. The other endpoints stop them concurrently."""
+        """Remove services in order: each one stops after its dependents. The other endpoints stop them concurrently.
+
+        `POST /shoal/v1/cluster/stacks/NAME/down`: Starts to remove the stack in dependency order, and returns the plan without
+        waiting.
+
+        By default, it removes the whole stack and keeps its volumes. The body has these optional fields. Except in the last
+        four, use full names, such as `shop_web`.
+
+        * `Volumes`: If `true`, also deletes volumes. With `Services`, it deletes the named volumes that those services mount.
+          Otherwise, it deletes all of the stack's named volumes, including those that it declares but does not mount, and its
+          anonymous volumes. External volumes, project paths and volumes that a remaining service needs are kept.
+        * `VolumeScope`: Limits which volumes `"Volumes": true` deletes. It is an object with two lists of names, such as
+          `{"Services": ["shop_db"], "Volumes": ["shop_data"]}`. A named volume is deleted only if it is listed, and so is every
+          service that mounts it. Anonymous volumes are deleted only if a listed service currently uses them.
+        * `Timeout`: The seconds after which a task that has not stopped is killed.
+        * `Services`: The services to remove, instead of the whole stack.
+        * `Dependents`: Further services to remove together with those in `Services`. `"Volumes": true` does not delete volumes
+          that only these services mount.
+        * `ProjectServices`: The services that your compose files define, by their names there, such as `web`. On a
+          [development node](development.md), the request then keeps the stack's services that are not in this list.
+        * `OtherServices`: Services that stay, such as those of [other compose files](service-selection.md).
+        * `SelectedServices`: The services that your files and profiles enable. Any other removed service gets its anonymous
+          volumes back when it returns.
+        * `InactiveServices`: The services of inactive profiles. If you pass this list, as `--remove-orphans` does, all other
+          services that were removed earlier count as selected.
+        """
         stack = _require_stack_access(request)
         body = await http.read_json(request, StackRemovalRequest)
         if body.services == [] or (body.dependents and not body.services):
@@ -73,7 +98,7 @@ class StackRemovalApi(Endpoints):
         return http.json_response(await self._context.transact(build))
 
     async def plan(self, request: web.Request) -> web.Response:
-        """Respond with the plan of `take_down`, and change nothing."""
+        """`POST /shoal/v1/cluster/stacks/NAME/down/plan`: Takes the body of `…/down`, and only returns the plan."""
         stack = _require_stack_access(request)
         body = await http.read_json(request, StackRemovalRequest)
         view = self._context.store.view()
@@ -91,6 +116,10 @@ class StackRemovalApi(Endpoints):
         return await self._remove_immediately(stack, body)
 
     async def remove_services(self, request: web.Request) -> web.Response:
+        """`DELETE /shoal/v1/cluster/stacks/NAME/services?service=shop_web`: Removes the named services, without waiting for
+        their dependents to stop; `service` is repeatable. `volumes=1` also deletes their named volumes, except external ones,
+        project paths and those that another service needs, and `anonymous-volumes=1` deletes the services' anonymous volumes.
+        """
         stack = _require_stack_access(request)
         body = StackRemovalRequest(
             services=request.query.getall("service", []),

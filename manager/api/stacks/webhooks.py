@@ -36,6 +36,7 @@ class StackWebhooksApi(Endpoints):
         ]
 
     async def inspect(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/stacks/NAME/follow/webhook`: Returns `Exists`, `URL` and `CalledAt` for the stack's webhook."""
         view = self._context.view
         stack = require_followed_stack(view, request.match_info["name"])
         response: WebhookJson = {
@@ -46,13 +47,20 @@ class StackWebhooksApi(Endpoints):
         return http.json_response(response)
 
     async def create(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/stacks/NAME/follow/webhook`: Creates a [webhook](gitops.md#webhooks), and returns `URL` and
+        `Secret`.
+        """
         return await self._issue_secret(request, webhook.check_can_create_webhook)
 
     async def rotate(self, request: web.Request) -> web.Response:
-        """Replace the secret, also while the dashboard has no domain."""
+        """`POST /shoal/v1/cluster/stacks/NAME/follow/webhook/rotate`: Replaces the webhook's secret, also while the dashboard
+        has no domain, and returns `URL` and `Secret`.
+        """
         return await self._issue_secret(request, lambda _, stack: webhook.check_has_webhook(stack))
 
     async def remove(self, request: web.Request) -> web.Response:
+        """`DELETE /shoal/v1/cluster/stacks/NAME/follow/webhook`: Removes the webhook."""
+
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             stack = require_followed_stack(view, request.match_info["name"])
             webhook.check_has_webhook(stack)

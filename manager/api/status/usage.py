@@ -35,7 +35,11 @@ class UsageHistoryApi(Endpoints):
         return [web.get(PATH, self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Return the usage of the named services, or by default of all services and nodes. Deploy users see only their own services."""
+        """`GET /shoal/v1/cluster/usage/history?since=TIME&service=NAME`: Returns up to a week of usage. `since` is in Unix
+        seconds and defaults to a day ago; `service` is repeatable, and omits the nodes. `Services` and `Nodes` have `Points`:
+        `[start, seconds, CPUs, memory bytes, network bytes per second]`. For nodes, the last value is disk usage in bytes.
+        `Missing` lists unreachable managers. The `deploy` role receives only its own services, and no nodes.
+        """
         now, view = time.time(), self._context.view
         since, step = parse_history_range(request, now)
         names = request.query.getall("service", [])

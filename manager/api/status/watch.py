@@ -50,6 +50,10 @@ class ClusterWatchApi(Endpoints):
         return [web.get(PATH, self.watch)]
 
     async def watch(self, request: web.Request) -> web.StreamResponse:
+        """`GET /shoal/v1/cluster/watch`: Streams summaries of all nodes, services, tasks and stacks, and then each change.
+        `?stack=NAME` omits the services and tasks of other stacks. With `?kinds=1`, a line also lists the `kinds` of objects
+        that changed, other than nodes and tasks.
+        """
         updates = self._stream_updates(request.query.get("stack", ""), http.query_bool(request, "kinds"))
         return await http.stream_response(request, updates, "application/x-ndjson")
 

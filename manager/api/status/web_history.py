@@ -45,7 +45,13 @@ class WebHistoryApi(Endpoints):
         return [web.get(HISTORY_PATH, self.show_history), web.get(REQUESTS_PATH, self.list_requests)]
 
     async def show_history(self, request: web.Request) -> web.Response:
-        """Return the history of `route`. Without one, it is empty."""
+        """Return the history of `route`. Without one, it is empty.
+
+        `GET /shoal/v1/cluster/web/history?route=ADDRESS&since=TIME`: Returns the
+        [request history](monitoring.md#request-history) of the route with that `Address`: `Deploys`, and `Points` with `At`,
+        the request counts `Total` and `Failed`, and the response times `P50`, `P95`, `P99` and `Max` in seconds. `since` is as
+        for the usage history.
+        """
         route = request.query.get("route", "")
         services = self._find_routes(route).get(route, [])
         now = time.time()
@@ -72,6 +78,10 @@ class WebHistoryApi(Endpoints):
         return http.json_response(history)
 
     async def list_requests(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/web/requests`: Returns the [slow and failed](monitoring.md#request-history) `Requests`, each
+        with a `Count`, and their `Total`. It lists up to 50 paths for each status. Filters are `route`, `host`, `since`,
+        `until`, `status` and a path `prefix`. `Missing` lists nodes that did not report.
+        """
         routes = self._find_routes(request.query.get("route", ""), request.query.get("host", ""))
         view = self._context.store.view()
         selection = _parse_request_filter(request)

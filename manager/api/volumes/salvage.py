@@ -37,6 +37,10 @@ class VolumeSalvageApi(Endpoints):
         return [web.post(f"{PATH}/{{name}}/salvage", self.salvage)]
 
     async def salvage(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/volumes/NAME/salvage`: Creates a job that runs a service on
+        [a copy of set-aside data](failover.md#read-the-lost-writes), and returns its name as `Job`. Takes the body of `revert`,
+        and optionally a `Service`. The job's container runs only while a client holds `POST /containers/ID/claim` open.
+        """
         body = await http.read_json(request, SalvageVolumeRequest)
         id = random_object_id()
 

@@ -36,7 +36,12 @@ class SlotPinsApi(Endpoints):
         ]
 
     async def list_pins(self, request: web.Request) -> web.Response:
-        """List the pins of all services, or with `stack` those of one stack. Deploy users see only their own services."""
+        """List the pins of all services, or with `stack` those of one stack. Deploy users see only their own services.
+
+        `GET /shoal/v1/cluster/pins`: Lists the [pinned tasks](placement.md) as `Pins`, with the cluster's `SharedPaths` and
+        `Warnings` about data in unexpected places. `HostData` has the written host paths by node, if there are any. `stack`
+        limits them to one stack.
+        """
         view, stack = self._context.view, request.query.get("stack", "")
         visible = view_for_caller(view, caller.current_caller())
         services = [*(visible.find(Service, "stack", stack) if stack else visible.all(Service))]
@@ -56,6 +61,9 @@ class SlotPinsApi(Endpoints):
         return http.json_response(listing)
 
     async def set_shared_paths(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/pins`: Replaces the list of [shared paths](placement.md#shared-paths). Body:
+        `{"Paths": "/mnt/nfs,/srv/media"}`.
+        """
         paths = _parse_shared_paths((await http.read_json(request, SharedPathsRequest)).paths)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
@@ -65,6 +73,10 @@ class SlotPinsApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def repin(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/pins/SERVICE`: [Moves a pinned service](placement.md#move-a-pinned-service) to another node,
+        **without copying its host paths or anonymous volumes**. Body: `{"Node": "node3"}`. If the service is pinned to several
+        nodes, add `"Source"` to select the node that it leaves.
+        """
         body = await http.read_json(request, RepinRequest)
 
         def build(view: StoreView) -> tuple[Sequence[Change], RepinResult]:

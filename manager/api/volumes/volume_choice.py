@@ -48,6 +48,11 @@ class VolumeChoiceApi(Endpoints):
         return [web.post(f"{PATH}/{{name}}/choose", self.choose)]
 
     async def choose(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/volumes/NAME/choose`: Makes a node the volume's primary, with
+        [the data that this node already has](volumes.md#volume-identity). Body: `{"Node": "node3"}`. If the node has no data
+        for the volume, add `"Empty": true` to start with an empty one. If the choice
+        [takes effect later](failover.md#manual-failover), the status is 202, and `Messages` explains when.
+        """
         body, name = await http.read_json(request, ChooseVolumeRequest), request.match_info["name"]
 
         def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:

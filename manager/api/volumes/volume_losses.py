@@ -38,6 +38,8 @@ class VolumeLossesApi(Endpoints):
         return [web.post(f"{PATH}/{{name}}/ack", self.acknowledge), web.post(f"{PATH}/{{name}}/revert", self.revert)]
 
     async def acknowledge(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/volumes/NAME/ack`: Acknowledges a volume's losses."""
+
         def change(view: StoreView) -> tuple[Sequence[Change], None]:
             placement = require_volume_placement(view, request.match_info["name"])
             return [PutObject(acknowledge_volume_losses(placement))] if placement.losses else [], None
@@ -45,6 +47,11 @@ class VolumeLossesApi(Endpoints):
         return await self._commit_and_respond(change)
 
     async def revert(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/volumes/NAME/revert`: Starts to switch the volume to data that was
+        [set aside](failover.md#data-loss), for example on a former primary. Meanwhile, the list of volumes shows the target as
+        `RevertTo`. The body `{}` selects the data of the latest loss, or without a loss the only set-aside volume.
+        `{"To": "data.before-2", "Node": "node3"}` selects another.
+        """
         body, name = await http.read_json(request, RevertVolumeRequest), request.match_info["name"]
         return await self._commit_and_respond(lambda view: (revert_volume(view, name, body), None))
 

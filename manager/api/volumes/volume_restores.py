@@ -54,6 +54,10 @@ class VolumeRestoresApi(Endpoints):
         return http.json_response(response)
 
     async def inspect(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/restores/ID`: Returns an in-place restore. A volume's name in place of `ID` selects that
+        volume's latest restore. `State` is `stopping`, `restoring`, `restored` or `failed`, and `Message` has the progress or
+        the error.
+        """
         view = self._context.view
         restore = _require_restore(view, request.match_info["id"])
         response = _restore_json(view, restore)
@@ -62,6 +66,10 @@ class VolumeRestoresApi(Endpoints):
         return http.json_response(response)
 
     async def cancel(self, request: web.Request) -> web.Response:
+        """`DELETE /shoal/v1/cluster/restores/ID`: Cancels an in-place restore. A volume's name in place of `ID` selects that
+        volume's latest restore.
+        """
+
         def build(view: StoreView) -> tuple[Sequence[Change], str]:
             restore = _require_restore(view, request.match_info["id"])
             if not restore.is_active:

@@ -100,6 +100,12 @@ class VolumesApi(Endpoints):
         return http.json_response(volumes)
 
     async def configure(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/volumes`: With the body `{"Homes": true}`, services from `stack deploy` and `service create`
+        also run on their volumes' primary node, as after `shoal swarm update --volumes pinned`. The
+        [exceptions](volumes.md#placement) for stacks of `shoal up`, such as global services, apply to them too. `false` is
+        `--volumes any`: even such a service with one replica can then start on another node with an empty volume, unless that
+        volume has replicas or a backup schedule.
+        """
         body = await http.read_json(request, VolumeSettingsRequest)
 
         def change(view: StoreView) -> tuple[Sequence[Change], None]:
@@ -120,6 +126,9 @@ class VolumesApi(Endpoints):
         return await self._commit_and_respond(lambda view: (_remove_volume(view, name, exists=exists), None))
 
     async def move(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/volumes/NAME/move`: Starts to move a volume, together with its services and their other
+        volumes. Body: `{"Node": "node3"}`.
+        """
         body, name = await http.read_json(request, MoveVolumeRequest), request.match_info["name"]
         return await self._commit_and_respond(lambda view: (move_volume(view, name, body.node), None))
 

@@ -50,7 +50,10 @@ class DashboardDomainApi(Endpoints):
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """With `check=1`, first check that the hostname reaches the cluster, which can take a few seconds."""
+        """`GET /shoal/v1/cluster/dashboard`: Returns the [dashboard's domain](dashboard.md#domain). `deploy` and `view` users
+        get `IsEnabled`, `Hostname` and `URL`. Admins also get `Allow`, `State` (`pending`, `ready` or `failed`), `Certificate`,
+        `Problems` and `Warnings`. `check=1` first checks DNS, which can take a few seconds.
+        """
         is_admin = caller.current_caller().role == caller.ADMIN
         checker = self._context.hostname_checker
         view = self._context.store.view()
@@ -75,6 +78,7 @@ class DashboardDomainApi(Endpoints):
         return http.json_response(response)
 
     async def enable(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/dashboard`: Sets the dashboard's domain. Takes `Hostname`, and optionally `Allow`."""
         body = await http.read_json(request, DashboardDomainRequest)
         hostname = parse_dashboard_hostname(body.hostname)
         allow = None if body.allow is None else parse_allow_list(body.allow)
@@ -91,10 +95,14 @@ class DashboardDomainApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def disable(self, _: web.Request) -> web.Response:
+        """`DELETE /shoal/v1/cluster/dashboard`: Disables the dashboard's domain."""
         return await self._commit_and_respond(lambda view: (_store_domain(view, None), None))
 
     async def replace_key(self, _: web.Request) -> web.Response:
-        """Give the domain a new ID, which retires its certificate and its sessions."""
+        """Give the domain a new ID, which retires its certificate and its sessions.
+
+        `POST /shoal/v1/cluster/dashboard/replace-key`: Replaces the key of the dashboard's domain.
+        """
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             (cluster,) = view.all(Cluster)

@@ -43,7 +43,9 @@ class WebRoutesApi(Endpoints):
         ]
 
     async def check_route(self, request: web.Request) -> web.Response:
-        """Reject an `address` or a `port` that a deploy would reject in a route. Both are optional."""
+        """`GET /shoal/v1/cluster/web/check?address=ADDRESS&port=PORT`: Fails if a deploy would reject a route with these
+        values. Both are optional.
+        """
         try:
             route = msgspec.convert(parse_web_route(request.query.get("address", "example.com")), WebRoute)
         except ValueError as error:
@@ -56,6 +58,10 @@ class WebRoutesApi(Endpoints):
         return http.json_response({})
 
     async def list(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/web`: Lists [routes](web.md) with their targets, `Settings` and `Certificate`. `Troubles`
+        lists problems, with node problems last; `Nodes` groups those by node name. `Steps` maps some problems to a suggested
+        fix. `Down` means that requests fail. `Pending` means that the first certificate is being issued.
+        """
         checker = self._context.hostname_checker
         services = sorted(self._context.view.all(Service), key=lambda service: service.spec.name)
         view = self._context.store.view()

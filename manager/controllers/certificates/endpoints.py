@@ -65,6 +65,7 @@ class WebSettingsApi(Endpoints):
         ]
 
     async def show(self, _: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/web/settings`: Returns the settings of `shoal web update`."""
         config = get_web_config(self._context.store.view())
         settings: WebSettingsJson = {
             "Directory": config.directory_url,
@@ -82,6 +83,7 @@ class WebSettingsApi(Endpoints):
         return http.json_response(settings)
 
     async def update(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/cluster/web/settings`: Changes the settings of `shoal web update`. Omitted fields are unchanged."""
         body = await http.read_json(request, WebSettingsRequest)
         await asyncio.to_thread(_check_settings, body)  # it may import large libraries
 
@@ -98,7 +100,9 @@ class WebSettingsApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def renew_certificate(self, request: web.Request) -> web.Response:
-        """Schedule the certificate that covers a hostname for immediate renewal."""
+        """`POST /shoal/v1/cluster/web/renew?name=NAME`: Schedules an immediate renewal of the hostname's ACME certificate, and
+        responds without waiting for it.
+        """
         name = request.query.get("name", "").strip().lower()
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:

@@ -66,6 +66,9 @@ class AlertReceiversApi(Endpoints):
         ]
 
     async def list(self, _: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/receivers`: Lists the notification receivers. Responses omit the full address and the
+        password.
+        """
         receivers = sorted(self._context.view.all(Receiver), key=lambda receiver: receiver.spec.name)
         return http.json_response([_receiver_json(receiver) for receiver in receivers])
 
@@ -75,7 +78,21 @@ class AlertReceiversApi(Endpoints):
         )
 
     async def create(self, request: web.Request) -> web.Response:
-        """Add a receiver. A script may add it before its stacks, so an unknown one is an error only with `known-stacks`."""
+        """Add a receiver. A script may add it before its stacks, so an unknown one is an error only with `known-stacks`.
+
+        `POST /shoal/v1/cluster/receivers`: Adds a notification receiver.
+
+        ```json
+        {"Name": "ops", "Address": "https://hooks.example.com/shoal", "Form": "", "Password": "",
+         "From": "", "To": [], "Topics": [], "Stacks": [], "After": 60000000000}
+        ```
+
+        `Form` is the receiver's type: `webhook`, `slack`, `ntfy`, `mail` or [`heartbeat`](monitoring.md#heartbeats). If it is
+        empty, Shoal infers one of the first four from `Address`. `From` and `To` apply only to email. `Topics` and `Stacks`
+        limit the [notifications](monitoring.md#notifications), unless they are empty. An unknown stack is listed in `Warnings`,
+        or with `known-stacks=1` is an error. A receiver gets a preview's notifications only if `Stacks` names the preview or
+        its group. `After` is how long a problem must last before it is reported, in nanoseconds.
+        """
         body = await http.read_json(request, CreateAlertReceiverRequest)
         target = NotificationDestination(address=body.address, password=body.password, sender=body.sender, to=body.to)
         with errors_of_field("Address"):
@@ -106,13 +123,17 @@ class AlertReceiversApi(Endpoints):
         return http.json_response(created, 201)
 
     async def remove(self, request: web.Request) -> web.Response:
+        """`DELETE /shoal/v1/cluster/receivers/NAME`: Removes a notification receiver."""
+
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             return [DeleteObject(require_object(view, Receiver, request.match_info["name"]))], None
 
         return await self._commit_and_respond(build)
 
     async def send_test(self, request: web.Request) -> web.Response:
-        """Send a test notification from this manager, and record the result as the receiver's delivery status."""
+        """`POST /shoal/v1/cluster/receivers/NAME/test`: Sends a test notification from this manager, and records the result as
+        the receiver's status. `Answer` is the receiver's response.
+        """
         receiver = require_object(self._context.view, Receiver, request.match_info["name"])
         cluster, node, now = notification_origin(self._context)
         message = build_test_notification(receiver.spec.name, cluster, node, now)

@@ -63,11 +63,22 @@ class RegistryCredentialsApi(Endpoints):
         ]
 
     async def list(self, _: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/accounts`: Lists the cluster's registry credentials. Responses omit the password."""
         accounts = sorted(self._context.view.all(ClusterCredentials), key=lambda account: account.spec.name)
         return http.json_response([_credentials_json(account) for account in accounts])
 
     async def create(self, request: web.Request) -> web.Response:
-        """Store credentials. They replace any existing ones for the same registry, unless the request has `create`."""
+        """Store credentials. They replace any existing ones for the same registry, unless the request has `create`.
+
+        `POST /shoal/v1/cluster/accounts`: Stores the cluster's credentials for a registry.
+
+        ```json
+        {"Registry": "registry.example.com", "Username": "robot", "Password": "change-me", "Shared": false}
+        ```
+
+        `Helper` and `Env` (`["NAME=VALUE"]`) can replace the username and password. `"Shared": true` lets the services of
+        `deploy` users use the credentials too.
+        """
         body = await http.read_json(request, RegistryLoginRequest)
         is_creation = http.query_bool(request, "create")
         spec, environment = _spec_from_request(body), _parse_env(body.env)
@@ -105,6 +116,7 @@ class RegistryCredentialsApi(Endpoints):
         return RegistryLogin(header=encode_base64_json_header(auth))
 
     async def remove(self, request: web.Request) -> web.Response:
+        """`DELETE /shoal/v1/cluster/accounts/REGISTRY`: Removes the cluster's credentials for a registry."""
         name = registry_domain(request.match_info["name"])
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:

@@ -46,7 +46,10 @@ class ClusterBackupEndpoints:
         ]
 
     async def download(self, _: web.Request) -> web.Response:
-        """Respond with an unencrypted backup. Any caller of this endpoint already has root-equivalent access to the node."""
+        """Respond with an unencrypted backup. Any caller of this endpoint already has root-equivalent access to the node.
+
+        `GET /shoal/v1/cluster/backup`: Returns the cluster's state and keys, **unencrypted**.
+        """
         captured = await capture_backup(self._store, self._vault)
         return web.Response(body=captured.data, content_type="application/octet-stream")
 

@@ -55,12 +55,17 @@ class StoreMigrationEndpoints:
         return [web.get(STORE_LOCATION_PATH, self.get_location)]
 
     async def get_location(self, _: web.Request) -> web.Response:
+        """`GET /shoal/v1/cluster/store`: Reports where the cluster's state is stored."""
         if not self._store.view().count(Cluster):
             raise Unavailable("this manager has not loaded the cluster state yet: try again or use another manager")
         return http.json_response(self._location)
 
     async def migrate(self, request: web.Request) -> web.Response:
-        """Start a migration and respond with the new `StoreLocation`. The managers switch to it shortly afterward."""
+        """Start a migration and respond with the new `StoreLocation`. The managers switch to it shortly afterward.
+
+        `POST /shoal/v1/cluster/migrate`: Moves the cluster's state to another store. Body:
+        `{"store": "etcd://…", "prefix": "/shoal/prod"}` or `{"store": "raft"}`.
+        """
         body = await http.read_json(request, MigrateStoreRequest)
         target = StoreLocation(body.store, "" if body.store == "raft" else body.prefix or self._settings.store_prefix)
         _validate_destination(target, self._location)

@@ -70,6 +70,10 @@ class LocalBackupFiles:
 
 def backup_file_routes(executor: BackupFilesExecutor) -> list[web.RouteDef]:
     async def list_files(request: web.Request) -> web.StreamResponse:
+        """`POST /shoal/v1/volumes/files`: Lists the [files in a backup](backups.md#files-in-a-backup) as JSON lines with
+        `Files`. The first line also has the `Snapshot`, and the last has `Complete` or `error`. Takes `Path` and `Recursive`,
+        and selects the backup as `restore` does.
+        """
         body = await http.read_json(request, BackupFilesRequest)
         return await stream_json_messages(request, executor.list_files(body))
 
@@ -81,7 +85,12 @@ def backup_file_routes(executor: BackupFilesExecutor) -> list[web.RouteDef]:
             return await http.stream_response(request, _encode_frames(head, frames), _BINARY, must_complete=True)
 
     async def download_in_browser(request: web.Request) -> web.StreamResponse:
-        """Send the bare content as an attachment. A failure aborts the connection, so the browser discards the file."""
+        """Send the bare content as an attachment. A failure aborts the connection, so the browser discards the file.
+
+        `GET /shoal/v1/volumes/download?volume=data&path=a.txt`: Returns a file from a backup, or a directory as a tar archive.
+        `target`, `at` and `on` select the backup as for `restore`. A failure during the transfer aborts the connection. The
+        command uses `POST`, whose framed response also carries the cause.
+        """
         fields = {name: request.query.get(name, "") for name in ("volume", "path", "target", "at", "on")}
         async with aclosing(executor.download(BackupFilesRequest(**fields))) as frames:  # type: ignore[arg-type]
             async with http.interrupt_on_disconnect(request):

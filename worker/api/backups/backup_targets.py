@@ -152,7 +152,7 @@ class BackupTargetEndpoints:
         return self._manager.has_local_manager and not self._membership.is_standalone
 
     async def list(self, _: web.Request) -> web.Response:
-        """List the targets without their keys or credentials."""
+        """`GET /shoal/v1/volumes/targets`: Lists the backup targets, without their keys or credentials."""
         local = [
             BackupTargetSummary(
                 name=mask_credentials(target.name),
@@ -174,7 +174,21 @@ class BackupTargetEndpoints:
         return msgspec.json.decode(await self._manager.call("GET", TARGETS_PATH), type=list[BackupTargetSpec])
 
     async def add(self, request: web.Request) -> web.Response:
-        """Add a target, generating a key if none is known and initializing the repository if it does not exist."""
+        """Add a target, generating a key if none is known and initializing the repository if it does not exist.
+
+        `POST /shoal/v1/volumes/targets`: Adds a backup target.
+
+        ```json
+        {"Name": "offsite", "Repository": "s3:https://s3.example.com/backups",
+         "Env": ["AWS_ACCESS_KEY_ID=your-key-id", "AWS_SECRET_ACCESS_KEY=your-secret-key"]}
+        ```
+
+        To add an existing repository, pass its `Key`. If you pass none, and the node does not already know the repository's
+        key, Shoal generates a `Key` and returns it. `Note` reports whether the
+        [cluster's backups](backups.md#scheduled-cluster-backups) were scheduled too. If the node cannot use the target, Shoal
+        stores it anyway and returns a `Warning`, unless the body has `"Verify": true`. `Verify` has no effect on a repository
+        that is stored on the cluster's nodes.
+        """
         body = await http.read_json(request, CreateBackupTargetRequest)
         requested, passphrase = body.to_target()
         targets = self._backups.targets
@@ -247,6 +261,7 @@ class BackupTargetEndpoints:
         return targets.resolve_cluster_target(site.target or target), msgspec.json.decode(response, type=str)
 
     async def reveal_key(self, request: web.Request) -> web.Response:
+        """`POST /shoal/v1/volumes/targets/key`: Returns the `Key` of the target `Name`."""
         name = (await http.read_json(request, BackupTargetKeyRequest)).name
         site = await self._find_site(name)
         response: BackupTargetKeyJson = {"Key": site.user_key if site.target else self._require_local_target(name).key}
@@ -301,6 +316,7 @@ class BackupTargetEndpoints:
                 raise
 
     async def remove(self, request: web.Request) -> web.Response:
+        """`DELETE /shoal/v1/volumes/targets/NAME`: Removes a backup target."""
         name = request.match_info["name"]
         try:
             self._backups.targets.remove(self._require_local_target(name).name)
@@ -316,6 +332,9 @@ def _with_whole_key(target: Target, passphrase: str) -> Target:
 
 
 async def _parse_credentials(request: web.Request) -> web.Response:
+    """`POST /shoal/v1/volumes/targets/credentials`: Parses the `Text` of an env file for a target at `Repository`, and returns
+    its `Env` and `Warnings`. Stores nothing.
+    """
     body = await http.read_json(request, ParseCredentialsRequest)
     try:
         variables = await asyncio.to_thread(parse_credentials, body.text)

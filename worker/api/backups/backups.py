@@ -198,24 +198,51 @@ def backup_routes(executor: BackupExecutor) -> list[web.RouteDef]:
     """Return the backup routes. Progress is streamed as JSON lines, as for a pull."""
 
     async def back_up(request: web.Request) -> web.StreamResponse:
+        """`POST /shoal/v1/volumes/backup`: [Backs up a volume](backups.md) and streams progress, as a pull does. A message with
+        `warning` does not end the operation. Body: `{"Volume": "data", "Target": "/mnt/backups"}`.
+
+        * `Key`: The repository key, if the node lacks it.
+        * `On`: The node that does the work, by default the one with the volume. If there is none, the node that receives the
+          request does the work.
+        """
         return await stream_json_messages(request, executor.back_up(await http.read_json(request, BackupRequest)))
 
     async def snapshots(request: web.Request) -> web.Response:
-        """List snapshots, and with `nodes` also the unreachable nodes. This is a POST because a target may contain a password."""
+        """List snapshots, and with `nodes` also the unreachable nodes. This is a POST because a target may contain a password.
+
+        `POST /shoal/v1/volumes/snapshots`: Lists a target's snapshots. Body: `{"Target": "/mnt/backups", "Volume": ""}`. With
+        `?nodes=1`, it returns `Snapshots` and the `Unreachable` nodes.
+        """
         listing = await executor.list_snapshots(await http.read_json(request, ListBackupSnapshotsRequest))
         if http.query_bool(request, "nodes"):
             return http.json_response(listing)
         return http.json_response(listing.require_snapshots())
 
     async def restore(request: web.Request) -> web.StreamResponse:
+        """`POST /shoal/v1/volumes/restore`: Restores a volume. It streams progress like `…/volumes/backup`, and takes that body
+        with these additional fields:
+
+        * `To`: The new volume's name.
+        * `At`: A time or `snapshot:ID`.
+        * `Node`: A node ID, to choose only among that node's snapshots.
+        * `SetAside`: If `true`, an existing volume of that name is renamed first.
+        * `UseReserve`: If `true`, the restore may use the disk's reserve.
+        """
         return await stream_json_messages(
             request, executor.restore(await http.read_json(request, RestoreVolumeRequest)), _error_with_status
         )
 
     async def plan_restore(request: web.Request) -> web.Response:
+        """`POST /shoal/v1/volumes/restore/plan`: Only returns the snapshot that a restore would use. The response has
+        `Warnings`, for example if the backup [may not fit](backups.md#disk-space-for-a-restore). If the disk can spare nothing,
+        it has a `SpaceError`, with which the restore would fail.
+        """
         return http.json_response(await executor.plan_restore(await http.read_json(request, RestoreVolumeRequest)))
 
     async def check(request: web.Request) -> web.StreamResponse:
+        """`POST /shoal/v1/volumes/check`: Checks the repository of a `Target`. `"Data": true` also reads and verifies all data.
+        `Key`, `On` and the streamed progress are as for `…/volumes/backup`.
+        """
         return await stream_json_messages(
             request, executor.check_repository(await http.read_json(request, CheckBackupRepoRequest))
         )

@@ -37,7 +37,9 @@ class ClusterRecoveryEndpoints:
             return http.json_response(await self._writer.save(body))
 
     async def recover(self, request: web.Request) -> web.StreamResponse:
-        """Recover a cluster. Progress is streamed as JSON lines, as for a pull."""
+        """`POST /shoal/v1/cluster/recover`: Recovers a lost cluster on this node from a restic repository, and streams the
+        progress.
+        """
         body = await http.read_json(request, RecoverRequest)
         return await stream_json_messages(request, self._stream_progress(body, _source_target(body)))
 

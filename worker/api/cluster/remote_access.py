@@ -36,7 +36,10 @@ class RemoteAccessEndpoints:
         return [web.get(REMOTE_ACCESS_PATH, self._inspect), web.post(REMOTE_ACCESS_PATH, self._enable)]
 
     async def _enable(self, request: web.Request) -> web.Response:
-        """Send the update that `shoal cluster api enable` sends, as the caller."""
+        """Send the update that `shoal cluster api enable` sends, as the caller.
+
+        `POST /shoal/v1/cluster/api`: Enables each manager's TCP API, on an optional `Port`.
+        """
         body = await http.read_json(request, EnableRemoteAccessRequest)
         swarm = await self._query_manager("/swarm")
         port = node_access.choose_api_port(swarm["Spec"], body.port)
@@ -47,7 +50,9 @@ class RemoteAccessEndpoints:
         return http.empty_response()
 
     async def _inspect(self, request: web.Request) -> web.Response:
-        """Report the managers' states. With `user`, add the commands that connect that user's client."""
+        """`GET /shoal/v1/cluster/api`: Reports the `State` of each manager's [TCP API](users.md#the-tcp-api). `user=NAME` adds
+        the `ConnectCommands` for that user.
+        """
         swarm = await self._query_manager("/swarm")
         enabled_port = node_access.parse_api_port(swarm["Spec"].get("Labels") or {})
         port = node_access.choose_api_port(swarm["Spec"])

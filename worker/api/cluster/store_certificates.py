@@ -14,10 +14,16 @@ from common.settings import DaemonSettings
 
 def routes(settings: DaemonSettings) -> list[web.RouteDef]:
     async def download(_: web.Request) -> web.Response:
-        """Include the private key. Only admins can call this, and they have root-equivalent access to the node."""
+        """Include the private key. Only admins can call this, and they have root-equivalent access to the node.
+
+        `GET /shoal/v1/store-certificates`: Returns the `ca`, `cert` and `key` with which this node connects to etcd.
+        """
         return http.json_response(await asyncio.to_thread(load_store_certificates, settings))
 
     async def install(request: web.Request) -> web.Response:
+        """`POST /shoal/v1/store-certificates`: Replaces this node's `ca`, `cert` and `key` for etcd. It changes nothing if the
+        daemon has the setting `store-ca`.
+        """
         certificates = await http.read_json(request, StoreCertificates)
         if not settings.store_ca:
             await asyncio.to_thread(save_store_certificates, settings.root, certificates)

@@ -72,7 +72,10 @@ class SwarmEndpoints:
         return http.empty_response(200)
 
     async def restore(self, request: web.Request) -> web.Response:
-        """Restore a cluster from the decrypted backup in the body and return the node id. The query sets the manager's addresses."""
+        """Restore a cluster from the decrypted backup in the body and return the node id. The query sets the manager's addresses.
+
+        `POST /shoal/v1/cluster/restore`: Makes this node the manager of the cluster whose unencrypted backup is the body.
+        """
         names = ("listen", "advertise", "dataPath")
         addresses = [request.query.get(name, "") for name in names]
         return http.json_response(await self._lifecycle.restore(await http.read_large_body(request), *addresses))

@@ -54,7 +54,20 @@ class ClusterVolumeEndpoints:
         ]
 
     async def _list(self, request: web.Request) -> web.StreamResponse:
-        """With `nodes`, also query the nodes. `sizes=0` then saves them from measuring their volumes."""
+        """With `nodes`, also query the nodes. `sizes=0` then saves them from measuring their volumes.
+
+        `GET /shoal/v1/cluster/volumes`: Lists the volumes of all nodes. Those with a [primary](volumes.md#placement) also have
+        `Size`, `Copies` (replicas, each with the time `Taken` of its data, and `Outdated` if it does not count), `Aside`
+        (volumes with set-aside data, such as a former primary's), `Moving`, `Note` (why a move was aborted), `BackedUp` (the
+        last scheduled backup) and `Saving` (a running backup's `Since` and `Percent`).
+
+        * `nodes=1`: Queries all nodes, and returns `Volumes` and the `Unreachable` nodes. It adds anonymous volumes, the
+          `Containers` that mount each volume, its `Size` as of `MeasuredAt`, and manual backups in `BackedUp`.
+        * `entries=1`: Adds `BackupEntry` to each volume: the `Stack` and the nested `Keys` under which its compose file takes a
+          [`backup`](backups.md#schedules), or `null` if it cannot.
+        * `lost=1`: Lists only the volumes with `Losses`. Each [loss](failover.md#data-loss) has `At`, `Node`, `Taken` (the
+          promoted replica's time, or null), `Aside`, `Message` and `Next`.
+        """
         if not http.query_bool(request, "nodes"):
             return await forward_to_manager(self.manager, request, PATH)
 
@@ -63,7 +76,9 @@ class ClusterVolumeEndpoints:
         return http.json_response(survey)
 
     async def _create(self, request: web.Request) -> web.Response:
-        """Create a volume on this node, unless any node has one with that name."""
+        """`POST /shoal/v1/cluster/volumes/create`: Creates a volume on this node, unless any node has that name. Body:
+        `{"Name": "data", "DriverOpts": {}}`.
+        """
         body = await http.read_json(request, CreateUniqueVolumeRequest)
         if body.name and (volume := _find_volume(await self._survey(request, body.name), body.name)):
             nodes = ", ".join(node["Name"] for node in volume["Nodes"]) or volume["Home"] or "another node"
@@ -78,6 +93,10 @@ class ClusterVolumeEndpoints:
         """Remove a volume from all nodes. Respond with 202 if a node still has it.
 
         Each node checks its containers again when it gets the request (worker/agent/volumes/volume_removal.py).
+
+        `DELETE /shoal/v1/cluster/volumes/NAME`: [Removes](volumes.md#removing-volumes) a volume and its replicas from all
+        nodes. If that has to wait, the status is 202, and `Pending` has the reason. Meanwhile, the list names those nodes in
+        `Removing`.
         """
         name = request.match_info["name"]
         volume = _find_volume(await self._survey(request, name), name)

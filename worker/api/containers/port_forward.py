@@ -23,6 +23,9 @@ _LOOPBACK_ADDRESSES = ("127.0.0.1", "::1")
 
 def routes(networks: LocalNetworkManager, containers: ContainerManager) -> list[web.RouteDef]:
     async def forward_port(request: web.Request) -> web.StreamResponse:
+        """`POST /containers/{id}/port-forward?port=PORT`: Upgrades the connection, like `attach`, and relays it to that TCP
+        port on the container's loopback interface.
+        """
         container, port = containers.get(request.match_info["id"]), required_query_int(request, "port")
         if not 0 < port < 1 << 16:
             raise InvalidArgument(f"invalid port {port}: must be between 1 and 65535")

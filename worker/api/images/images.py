@@ -168,7 +168,10 @@ class _ImageEndpoints:
         return http.json_response(report)
 
     async def prune_by_digest(self, request: web.Request) -> web.Response:
-        """Remove the images with these manifest digests, even if a rollback needs them. The user's own and services' images stay."""
+        """Remove the images with these manifest digests, even if a rollback needs them. The user's own and services' images stay.
+
+        `POST /shoal/v1/images/prune`: Deletes this node's unpacked copies of the old builds with these `Digests`.
+        """
         digests = set((await http.read_json(request, _PruneByDigestRequest)).digests)
         catalog = self._images.components.catalog
         candidates = []

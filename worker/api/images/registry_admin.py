@@ -19,9 +19,11 @@ class _RegistryAdminEndpoints:
         self._metadata = metadata
 
     async def repositories(self, _: web.Request) -> web.Response:
+        """`GET /shoal/v1/registry/usage`: Reports the built-in registry's disk usage."""
         return http.json_response(await self._metadata.usage())
 
     async def tags(self, request: web.Request) -> web.Response:
+        """`GET /shoal/v1/registry/tags?repository=NAME`: Lists a repository's tags."""
         repository = request.query.get("repository", "")
         if not repository:
             raise InvalidArgument("missing required parameter 'repository'")
@@ -38,7 +40,9 @@ class _RegistryAdminEndpoints:
         return http.json_response(rows)
 
     async def remove(self, request: web.Request) -> web.Response:
-        """Delete a tag, or a manifest with all its tags."""
+        """`DELETE /shoal/v1/registry/manifests?repository=NAME&reference=TAG`: Removes a tag. With a digest as the `reference`,
+        it removes the manifest and all its tags.
+        """
         repository, reference = request.query.get("repository", ""), request.query.get("reference", "")
         if not (repository and reference):
             raise InvalidArgument("parameters 'repository' and 'reference' are required")

@@ -36,6 +36,9 @@ CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after
 
 def routes(networks: LocalNetworkManager, manager: LocalManagerClient, checker: NodeDoctor) -> list[web.RouteDef]:
     async def check(request: web.Request) -> web.Response:
+        """`POST /shoal/v1/checkup`: Returns the findings of `shoal doctor`, most severe first. `level` is `error`, `warning`,
+        `unknown` (could not be checked) or `repaired`. The body `{"DataPathNodes": ["worker1"]}` tests only those nodes' links.
+        """
         body = await http.read_json(request, CheckupRequest)
         if body.repair:
             raise InvalidArgument(
@@ -44,6 +47,7 @@ def routes(networks: LocalNetworkManager, manager: LocalManagerClient, checker: 
         return await _run_checkup(networks, manager, checker, body)
 
     async def repair(_: web.Request) -> web.Response:
+        """`POST /shoal/v1/repair`: Responds like `checkup`, but also repairs what is safe to fix."""
         return await _run_checkup(networks, manager, checker, CheckupRequest(repair=True))
 
     return [web.post(CHECKUP_PATH, check), web.post(REPAIR_PATH, repair)]

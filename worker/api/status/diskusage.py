@@ -37,6 +37,9 @@ async def _disk_usage(
 
     Without `verbose`, the lists are top-level fields in every API version, because docker-py requests the newest version but expects
     the old layout. With `all`, `AdditionalUsage` lists the rest of the root directory.
+
+    `GET /system/df?all=1`: Adds `AdditionalUsage`: a list of everything else in the daemon's root directory, with a `Type` and
+    a `Size` for each category.
     """
     types = set(request.query.getall("type", [])) or set(_OBJECT_TYPES)
     if unknown := types - set(_OBJECT_TYPES):

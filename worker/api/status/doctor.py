@@ -32,6 +32,9 @@ def routes(networks: LocalNetworkManager, manager: LocalManagerClient) -> list[w
 async def _diagnose_cluster(
     networks: LocalNetworkManager, manager: LocalManagerClient, request: web.Request
 ) -> web.Response:
+    """`POST /shoal/v1/doctor`: Reports where the nodes' actual network configuration differs from the desired one. Body:
+    `{"Networks": [], "Repair": false}`; an empty list means all networks.
+    """
     body = await http.read_json(request, NetworkDiagnosisRequest)
     try:
         return http.json_response(

@@ -45,6 +45,17 @@ class EventEndpoints:
         return [web.get("/events", self.events, allow_head=False)]
 
     async def events(self, request: web.Request) -> web.StreamResponse:
+        """`GET /events`: Streams [events](monitoring.md#events). `update` events have these additional attributes, with the
+        event type in parentheses:
+
+        * `run`, `runstate`, `exitcode` (`service`): A job run started or finished.
+        * `autoscale` (`service`): Why the autoscaler changed the task count, or cannot.
+        * `rebalance` (`service`): A task is moving: `web.2 from worker1 to worker3`.
+        * `approval.new`, `approval.old` (`service`): `awaited` if an update is, or was, waiting for approval.
+        * `loss`, `loss.node`, `loss.taken` (`volume`): The cause of a data loss, the node with the missing data, and the time
+          of the promoted replica. `loss=resolved` follows an acknowledgment or revert.
+        * `state.new` (`registry`): The cluster's credentials are `failing`, or `ok` again.
+        """
         filters = QueryFilters.parse(request.query.get("filters"), _FILTERS)
         since, until = (
             parse_timestamp_ns(text) if (text := request.query.get(name)) else None for name in ("since", "until")

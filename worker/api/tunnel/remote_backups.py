@@ -420,6 +420,9 @@ def _to_node_backups(holder: VolumeHolder, result: Sequence[BackupSnapshot] | Sh
 
 def restore_in_place_route(router: BackupRouter) -> web.RouteDef:
     async def begin(request: web.Request) -> web.Response:
+        """`POST /shoal/v1/volumes/restore/in-place`: Starts an [in-place restore](backups.md#restore-in-place), and returns its
+        `ID`, with `Warnings` as for `…/restore/plan`. Takes the body of `…/volumes/restore`, without `To`.
+        """
         body = await http.read_json(request, RestoreVolumeRequest)
         return http.json_response(await router.begin_restore_in_place(body))
 

@@ -57,6 +57,10 @@ class ClusterUsageEndpoints:
         return [web.get(CLUSTER_USAGE_PATH, self._stream_usage)]
 
     async def _stream_usage(self, request: web.Request) -> web.StreamResponse:
+        """`GET /shoal/v1/cluster/usage`: Streams usage every 4 seconds. `tasks`, by ID: CPUs in use, memory in bytes, and
+        network and disk I/O in bytes per second. `nodes`: CPUs and memory. `disks`, by node: used and free bytes. `web`, by
+        service: responses per second (a list from `1xx` to `5xx`), failed requests, and task response time in seconds.
+        """
         self._manager.require_local_manager()
         return await http.stream_response(request, self._usage_lines(), "application/x-ndjson")
 
