@@ -24,6 +24,7 @@ _DEFAULTS_OF_LATER_FIELDS = {  # that the files of earlier releases lack
     "health_port": "",
     "opens_health_port": False,
     "is_maintained": False,
+    "has_seen_rate_limits": False,
     "withheld": None,
 }
 
@@ -63,6 +64,7 @@ class FirewallConfig:
         False  # set by a command of 0.8.0 or later; earlier releases left that port to the administrator
     )
     is_maintained: bool = False  # False until the setup or a daemon of 0.8.0 or later has run
+    has_seen_rate_limits: bool = False  # False until the setup or a daemon of 0.9.0 or later has run
     withheld: WithheldChanges | None = None
 
     @property

@@ -36,7 +36,12 @@ from common.host.firewall.nftables import (
     read_base_chains,
 )
 from common.host.firewall.ufw import holding_ufw_lock, list_missing_ufw_rules, plan_ufw, translate_ufw_rules
-from common.host.firewall.withheld import describe_withheld_changes, follow_ufw_changes, update_withheld_ports
+from common.host.firewall.withheld import (
+    describe_withheld_changes,
+    follow_ufw_changes,
+    update_withheld_ports,
+    withhold_rate_limits,
+)
 
 _IPTABLES_TOOLS = {"ip": "iptables", "ip6": "ip6tables"}  # by nftables family
 
@@ -132,6 +137,8 @@ def refresh(
         daemon = daemon or DaemonFacts()
         if daemon.has_other_root and not config.is_maintained:
             config = _adopt(config)
+        if not config.has_seen_rate_limits:
+            config = _adopt_rate_limits(config)
         known_ports = [*config.ports, *config.service_ports]
 
         if service_ports is not None:
@@ -169,6 +176,13 @@ def _adopt(config: FirewallConfig) -> FirewallConfig:
     return replace(config, withheld=withheld)
 
 
+def _adopt_rate_limits(config: FirewallConfig) -> FirewallConfig:
+    """Withhold the existing `ufw limit` rules, which would throttle a site or a database that has never been subject to them."""
+    tables = _read_firewalls().tables
+    desired = {table.tool: translate_ufw_rules(config, table, tables) for table in tables}
+    return replace(config, has_seen_rate_limits=True, withheld=withhold_rate_limits(config.withheld, desired))
+
+
 def _with_daemon_facts(config: FirewallConfig, daemon: DaemonFacts, known_ports: list[str]) -> FirewallConfig:
     config = replace(config, is_maintained=True, wireguard_interface=daemon.wireguard_interface)
     config.opens_health_port |= daemon.opens_health_port
@@ -184,7 +198,7 @@ def _with_daemon_facts(config: FirewallConfig, daemon: DaemonFacts, known_ports:
 def _for_setup(config: FirewallConfig | None, ports: Sequence[str], *, outbound_only: bool) -> FirewallConfig:
     """Forget earlier allow lists and withhold nothing, which only the setup does, because it shows its plan."""
     config = replace(_with_ports(config or FirewallConfig(), ports), restricted_ports=[], outbound_only=outbound_only)
-    return replace(config, is_maintained=True, opens_health_port=True, withheld=None)
+    return replace(config, is_maintained=True, opens_health_port=True, has_seen_rate_limits=True, withheld=None)
 
 
 def _with_ports(config: FirewallConfig, ports: Sequence[str]) -> FirewallConfig:

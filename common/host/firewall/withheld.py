@@ -6,12 +6,14 @@ that maintains such a firewall records the differences, and withholds them until
 1. A port that was in use, but that Shoal had not opened, stays closed for as long as it is in use, or until a command requests it again.
 2. A rule of the setup that was missing is not restored. Only the containers' outbound connections always are.
 3. ufw's rules apply to published ports as they did. Later changes of those rules take effect.
+
+Before 0.9.0, `ufw limit` counted as `allow`, so rule 3 also applies to the rate limits that any host has at that upgrade.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from common.host.firewall.config import FirewallConfig, WithheldChanges
@@ -43,6 +45,21 @@ def follow_ufw_changes(enforced: Sequence[str], seen: Sequence[str], desired: Se
     return rules
 
 
+def withhold_rate_limits(withheld: WithheldChanges | None, desired: Mapping[str, list[str]]) -> WithheldChanges | None:
+    """Record the rate limits among each tool's `desired` rules as seen, so that rule 3 does not enforce them."""
+    if not any(_is_rate_limit(rule) for rules in desired.values() for rule in rules):
+        return withheld
+
+    others = {tool: [rule for rule in rules if not _is_rate_limit(rule)] for tool, rules in desired.items()}
+    withheld = withheld or WithheldChanges(has_all_ports=True, seen_ufw_rules=others, enforced_ufw_rules=others)
+    seen = {tool: [*withheld.seen_ufw_rules[tool], *filter(_is_rate_limit, rules)] for tool, rules in desired.items()}
+    return replace(withheld, seen_ufw_rules=seen)
+
+
+def _is_rate_limit(translated: str) -> bool:
+    return "-m recent" in translated
+
+
 def describe_withheld_changes(config: FirewallConfig, setup_commands: Sequence[str]) -> list[str]:
     """Describe each rule that is not in effect. `setup_commands` are those that the setup would run."""
     if not setup_commands:
@@ -69,7 +86,7 @@ def _describe_ufw_differences(withheld: WithheldChanges) -> Iterator[str]:
 
 def _describe_ufw_rule(translated: str) -> str:
     rule = parse_rule(translated)
-    action = "limit" if "-m recent" in translated else _UFW_ACTIONS.get(rule.target, "allow")
+    action = "limit" if _is_rate_limit(translated) else _UFW_ACTIONS.get(rule.target, "allow")
     conditions = {word: rule.options[name] for name, word in _UFW_CONDITIONS if name in rule.options}
     if conditions.keys() == {"port", "proto"}:
         return f"{action} {conditions['port']}/{conditions['proto']}"

@@ -73,6 +73,34 @@ def test_rate_limit_applies_to_a_published_port_except_for_sources_that_an_earli
     ]
 
 
+def list_limit_rules(port: int) -> list[str]:
+    match = f"-p tcp -m tcp --dport {port}"
+    exceeds = "-m recent --update --seconds 30 --hitcount 6 --name DEFAULT --mask 255.255.255.255 --rsource"
+    return [f"{match} -m conntrack --ctstate NEW {exceeds} -j ufw-user-limit", f"{match} -j ufw-user-limit-accept"]
+
+
+def test_upgrade_withholds_only_the_existing_rate_limits_until_the_setup_runs(rules: list[str]) -> None:
+    rules += [*list_limit_rules(5432), "-p tcp -m tcp --dport 443 -j DROP"]
+    sync.enable([])
+    stored = json.loads(config.CONFIG_FILE.read_text())
+    del stored["has_seen_rate_limits"]
+    config.CONFIG_FILE.write_text(json.dumps(stored))
+
+    commands = refresh()
+    assert CLOSE_PUBLISHED_443 in commands
+    assert "--ctorigdstport 5432" not in commands
+    assert sync.list_withheld_changes() == ["ufw's rule `limit 5432/tcp` is not in effect for published ports"]
+
+    rules += list_limit_rules(2222)
+    commands = refresh()
+    assert "--ctorigdstport 2222 -m recent --update" in commands
+    assert "--ctorigdstport 5432" not in commands
+
+    sync.enable([])
+    assert "--ctorigdstport 5432 -m recent --update" in refresh()
+    assert sync.list_withheld_changes() == []
+
+
 def test_trusted_address_restricts_no_port(rules: list[str]) -> None:
     rules += ["-s 192.0.2.1/32 -j ACCEPT", "-s 192.0.2.2/32 -p tcp -m multiport --dports 1:65535 -j ACCEPT"]
     sync.enable(["443/tcp"])
