@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+import msgspec
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.ssh import SshDestination
@@ -18,6 +20,7 @@ from cli.provision.upgrade.cluster import UpgradingCluster
 from cli.provision.upgrade.node import NodeHost
 from cli.provision.upgrade.plan import NodeUpgrade, plan_upgrades
 from cli.session import CliSession
+from common.errors import InvalidArgument
 
 _LIST_HOSTS_HINT = "list the hosts, as in `shoal cluster upgrade root@node1 root@node2`"
 
@@ -76,8 +79,17 @@ def survey_upgrade(
     raise_errors(findings)
 
     if any(map(needs_upgrade_steps, upgrades)):
-        findings += describe_affected(cluster.fetch_state())
+        findings += list_upgrade_warnings(cluster)
     return UpgradeSurvey(cluster, hosts, upgrades, [*findings, *_describe_omitted_nodes(nodes, upgrades)])
+
+
+def list_upgrade_warnings(cluster: UpgradingCluster) -> list[Finding]:
+    """Name what the upgrade steps affect. A failure does not stop the upgrade, which may be the cure for a failing manager."""
+    try:
+        return [*describe_affected(cluster.fetch_state())]
+    except (ApiError, ConnectError, InvalidArgument, msgspec.ValidationError) as error:
+        text = f"cannot tell which services the upgrade affects: {error}. Read the upgrade steps in CHANGELOG.md"
+        return [Finding("", text, WARNING)]
 
 
 def _describe_omitted_nodes(nodes: Sequence[ClusterNode], upgrades: Sequence[NodeUpgrade]) -> list[Finding]:

@@ -2,7 +2,11 @@
 
 import pytest
 
+from cli.api.errors import ConnectError
+from cli.provision.findings import WARNING
 from cli.provision.upgrade.affected import ClusterState, describe_affected
+from cli.provision.upgrade.cluster import UpgradingCluster
+from cli.provision.upgrade.survey import list_upgrade_warnings
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import ContainerSpec, ServiceSpec, TaskSpec
 from common.model.shared import Mount
@@ -36,3 +40,14 @@ def test_only_a_service_with_data_stops_following_a_public_tag(container: Contai
 
 def test_followed_stacks_are_named_in_one_warning() -> None:
     assert list_named(ClusterState(followed_stacks=["wiki", "shop"])) == ["shop, wiki"]
+
+
+class UnresponsiveCluster(UpgradingCluster):
+    def fetch_state(self) -> ClusterState:
+        raise ConnectError("timed out")
+
+
+def test_failure_to_read_the_state_does_not_stop_the_upgrade() -> None:
+    (finding,) = list_upgrade_warnings(UnresponsiveCluster([]))
+    assert finding.severity == WARNING
+    assert "cannot tell which services the upgrade affects: timed out" in finding.text
