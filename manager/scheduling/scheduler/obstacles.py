@@ -15,7 +15,5 @@ class Obstacle(Enum):
     HOST_ITEM = auto()  # any other host path, a device or a never-pulled image
     PIN = auto()  # data that cannot move, or a node-local port, is on another node
     VOLUME = auto()  # a volume is on another node
-    NEIGHBOR = (
-        auto()
-    )  # a member of its sidecar group or its routed loopback port keeps the task on another node, until a drain
+    NEIGHBOR = auto()  # until a drain, its sidecar group or routed loopback port keeps the task on another node
     MEMBER = auto()  # another member of its sidecar group could not use the node
