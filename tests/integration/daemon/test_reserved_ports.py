@@ -28,6 +28,7 @@ services:
     stop_signal: SIGKILL
     deploy: {{update_config: {{monitor: 100ms, order: stop-first}}, rollback_config: {{monitor: 100ms}}}}
 """
+RECORD_OF_PORT_5000 = "foreign-ports/5000"
 
 
 @pytest.fixture(scope="module")
@@ -62,6 +63,17 @@ def wait_for_page(shoald: Daemon, url: str, text: str) -> None:
     until(lambda: text in subprocess.run(command, capture_output=True, text=True, check=False).stdout, f"{url}: {text}")
 
 
+def give_port_back_to_registry(shoald: Daemon) -> None:
+    """The daemon writes the record again for as long as a removed task still has the port."""
+    command = shoald.inside("curl", "-s", "-m", "5", "http://localhost:5000/v2/")
+
+    def is_registry_listening() -> bool:
+        (shoald.root / RECORD_OF_PORT_5000).unlink(missing_ok=True)
+        return "{}" in subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+    until(is_registry_listening, "the registry listens on port 5000")
+
+
 @pytest.mark.parametrize("port", ["5000:80", "127.0.0.1:5000:80"])
 def test_registry_names_work_while_a_project_publishes_port_5000(
     shoald: Daemon, services: Services, tmp_path: Path, port: str
@@ -76,6 +88,7 @@ def test_registry_names_work_while_a_project_publishes_port_5000(
     shoald.docker("rmi", "localhost:5000/tool:1")
     shoald.docker("pull", "localhost:5000/tool:1")
     shoald.call_api("/auth", "POST", body={"serveraddress": "localhost:5000", "username": "me", "password": "secret"})
+    until((shoald.root / RECORD_OF_PORT_5000).exists, "the registry has left the port to the project")
     logs = shoald.docker_result("logs", services.containers("shop_web")[0]["Id"])
     assert "url:/\n" in logs.stderr
     assert "/v2" not in logs.stderr
@@ -84,9 +97,7 @@ def test_registry_names_work_while_a_project_publishes_port_5000(
     wait_for_page(shoald, "http://localhost:5000/", "version 1")
 
     assert shoald.shoal("stack", "rm", "shop").returncode == 0
-    record = shoald.root / "foreign-ports" / "5000"
-    until(record.exists, "the registry has left the port to the project")
-    record.unlink()
+    give_port_back_to_registry(shoald)
     wait_for_page(shoald, "http://localhost:5000/v2/tool/tags/list", '"tags":["1"]')
 
 
@@ -127,7 +138,7 @@ def test_container_in_the_host_network_gets_the_ports_that_it_exposes(
 ) -> None:
     assert up(shoald, tmp_path / "first", ["8080:80"]).returncode == 0
     wait_for_page(shoald, "https://web.first.localhost/", "version 1")
-    wait_for_page(shoald, "http://localhost:5000/v2/", "{}")
+    give_port_back_to_registry(shoald)
 
     server = ("busybox", "httpd", "-f", "-p", str(port), "-h", "/etc")
     shoald.docker("run", "-d", "--name", "native", "--network", "host", "--expose", str(port), *server)
