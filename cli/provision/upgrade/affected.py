@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -14,18 +14,20 @@ from cli.provision.findings import WARNING, Finding
 from cli.provision.upgrade.plan import NodeUpgrade
 from common.compose.runtime_policy import COMPOSE_POLICY, runtime_policy
 from common.compose.service_names import compose_service_key, is_pre_start_job
+from common.compose.shared_storage import forbids_second_writer, list_written_storage
 from common.model import ContainerSpec, ServiceSpec
 from common.model.finishing import can_outlast_overlap_delay
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.slot_pins import PINS_PATH
-from common.responses.services import PinListingJson
-from common.responses.stacks import StackDetailJson, StackJson
-from common.responses.web import WebSettingsJson
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.project_mounts import is_unpinned_project_file
-from common.specs.shared_storage import forbids_second_writer, list_written_storage
 from common.text.image_reference import parse_reference
 from common.version import parse_version
+
+if TYPE_CHECKING:
+    from common.responses.services import PinListingJson
+    from common.responses.stacks import StackDetailJson, StackJson
+    from common.responses.web import WebSettingsJson
 
 WEB_SETTINGS_PATH = "/shoal/v1/cluster/web/settings"
 _RELEASE_BEFORE_STEPS = (0, 8)

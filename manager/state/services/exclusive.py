@@ -14,12 +14,12 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from common.compose.shared_storage import forbids_second_writer, list_written_storage
 from common.model import SECOND, Cluster, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.stop_reason import StopReason
 from common.model.volume_placement import DEFAULT_FAILOVER_AFTER
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import paths_overlap
-from common.specs.shared_storage import forbids_second_writer, list_written_storage
 from common.specs.volume_placement import find_network_storage
 from manager.state.lookup import node_name
 from manager.state.services.kinds import runs_to_completion
