@@ -59,7 +59,12 @@ def check_manual_jobs(project: ComposeProject) -> None:
     without_files = {name: {**service, "env_file": []} for name, service in (deployed | added).items()}
     compose = compose.with_services(without_files).with_selection(jobs)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
-        sections = normalize_project(compose)
+        try:
+            sections = normalize_project(compose)
+        except ComposeError as error:
+            if compose.has_unset_variable(error.where):
+                return
+            raise
 
     errors = find_service_errors(project._replace(compose=compose), sections, trusts_variables=False)
     own = [error for error in errors if not any(is_subpath(error.where, f"services.{name}") for name in deployed)]

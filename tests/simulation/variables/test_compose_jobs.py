@@ -65,6 +65,12 @@ def test_manual_job_may_lack_its_files_variables_and_profiles_until_it_runs(shop
     shop.shoal("up --wait")
 
 
+def test_manual_job_may_get_the_source_of_a_mount_when_it_runs(shop: Checkout) -> None:
+    shop.write({"compose.yaml": FILE.replace("depends_on: [db]", "volumes: ['${DUMP}:/dump']")})
+    shop.shoal("up --wait")
+    assert list_services(shop) == {"db", "report"}
+
+
 def test_run_starts_a_manual_job_with_its_services(shop: Checkout) -> None:
     job = shop.shoal("compose run -d seed").split()[-1].removeprefix("shop_")
     assert list_services(shop) == {"db", job}
