@@ -168,7 +168,8 @@ def host_config(task: Task, context: TaskTemplateContext) -> HostConfig:
         },
     )
     if task.salvage and (hostname := _hostname(task, context)):  # without a network, it would not resolve
-        config = msgspec.structs.replace(config, extra_hosts=[f"{hostname}:127.0.0.1"])
+        entry = f"{hostname}=127.0.0.1"  # a hostname can contain a colon
+        config = msgspec.structs.replace(config, extra_hosts=[entry])
     if task.preview_id:
         config = _with_low_priority(config)
     config = defer_shared_namespaces(config, task.healthy_owners)

@@ -8,6 +8,7 @@ import pytest
 from common.errors import ShoalError
 from common.model import SECOND, NetworkAttachment, NodeDescription, PortConfig, Task
 from common.model.container import DeviceMapping, DeviceRequest, PortBinding
+from common.model.salvage import SalvagePlan
 from common.model.service import (
     AppArmorOptions,
     CredentialSpec,
@@ -32,6 +33,7 @@ from tests.harness.tasks import network, task
 from worker.agent.containers import translate
 from worker.agent.containers.templates import TaskTemplateContext, build_template_context
 from worker.engine.container.container import TASK_LABEL
+from worker.network.names.files import parse_extra_host
 
 NODE = NodeDescription(hostname="host1")
 replace = msgspec.structs.replace
@@ -163,6 +165,13 @@ def test_dns_and_hosts() -> None:
     config = translate.host_config(web_task, template_context(web_task))
     assert config.extra_hosts == ["one:10.0.0.1", "uno:10.0.0.1", "two:10.0.0.2"]
     assert (config.dns, config.dns_search, config.dns_options) == (["1.1.1.1"], ["lan"], ["ndots:1"])
+
+
+@pytest.mark.parametrize("hostname", ["db", "localhost:8080"])
+def test_salvage_resolves_its_hostname_without_a_network(hostname: str) -> None:
+    salvage = replace(task(hostname=hostname), salvage=SalvagePlan())
+    (entry,) = translate.host_config(salvage, template_context(salvage)).extra_hosts or []
+    assert parse_extra_host(entry) == (hostname, "127.0.0.1")
 
 
 def test_privileges() -> None:
