@@ -26,6 +26,7 @@ class Reason(StrEnum):
     VOLUME_CONFLICT = "volume_conflict"  # a user must restore the volume or choose its data
     OWNER_WAIT = "owner_wait"  # for the service whose namespace it shares
     EARLIER_TASK_WAIT = "earlier_task_wait"  # for a task that may still run, and must not overlap with another
+    POST_START = "post_start"  # its post_start hooks have not finished
     PORT_WAIT = "port_wait"  # a route's port does not accept connections yet
     WRONG_PORT = "wrong_port"  # the same, while the application listens on another port or address
     PORT_TIMEOUT = "port_timeout"

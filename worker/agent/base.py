@@ -39,6 +39,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     pid: int = 0
     exit_code: int = 0
     health: str = ""
+    is_post_start_pending: bool = False
     is_stopping: bool = False  # for a user or a shutdown of the host
     oom_killed: bool = False  # the last of `memory_kills` explains its exit
     memory_kills: MemoryKills | None = None

@@ -445,7 +445,8 @@ class EngineTaskHost:
         state, health = container.state, container.state.health.status if container.state.health is not None else ""
         # Stopping makes health checks fail.
         stopping = container.is_alive and (self._is_host_stopping or container in self._manual_stops)
-        if stopping or (health != "unhealthy" and self.hooks.is_post_start_pending(container)):
+        is_post_start_pending = self.hooks.is_post_start_pending(container)
+        if stopping or (health != "unhealthy" and is_post_start_pending):
             health = "starting"
         return ObservedContainer(
             container_id=id,
@@ -457,6 +458,7 @@ class EngineTaskHost:
             pid=state.pid,
             exit_code=state.exit_code,
             health=health,
+            is_post_start_pending=is_post_start_pending,
             is_stopping=stopping,
             oom_killed=has_exited_for_memory(state),
             memory_kills=state.memory_kills,

@@ -14,7 +14,7 @@ from common.compose.runtime_policy import runtime_policy
 from common.compose.sidecars import list_group_owner_names
 from common.model import Service, ServiceSpec, Task, TaskState
 from common.model.service import Dependency
-from common.reasons import PORT_WAITS, UNHEALTHY_REASONS
+from common.reasons import PORT_WAITS, UNHEALTHY_REASONS, Reason
 from common.specs.graph import shortest_path
 from manager.state.progress_lookup import (
     find_service_stack,
@@ -26,6 +26,7 @@ from manager.state.services.job_releases import has_passed_dependencies
 from manager.state.services.policy import replaces_despite_failure, service_policy
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.tasks.runs import awaits_first_run, has_completed_during_current_run
+from manager.state.tasks.silent_tasks import find_silent_tasks
 from manager.state.tasks.slots import awaits_dependencies, desired_replicas, has_job_mode
 from manager.state.tasks.task_counts import (
     count_service_tasks,
@@ -277,8 +278,20 @@ def _is_condition_met(view: StoreView, service: Service, condition: str) -> bool
         return not counts.starting and counts.healthy >= slots
     if condition == "completed":
         return not counts.starting and not counts.running and counts.done >= counts.desired
+    if counts.starting and find_post_start_task(view, service):
+        return False
     missing = slots - counts.running - counts.starting - counts.done - rerunning
     return missing <= 0 or sum(map(_had_started, permanently_finished_tasks(view, service, "failed"))) >= missing
+
+
+def find_post_start_task(view: StoreView, service: Service) -> Task | None:
+    """Return a task whose post_start hooks have not finished. As in Compose, it has not started until then."""
+    container = service.spec.task_template.container_spec
+    if container is None or not container.post_start:
+        return None
+    silent = {task.id for task in find_silent_tasks(view, service)}
+    starting = (task for task in tasks_in_phase(view, service, "starting") if task.id not in silent)
+    return next((task for task in starting if task.status.reason == Reason.POST_START), None)
 
 
 def _count_rerunning_slots(view: StoreView, service: Service) -> int:

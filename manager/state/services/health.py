@@ -8,7 +8,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from common.compose.runtime_policy import runtime_policy
+from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.model import EPOCH, Node, Service, Task, TaskState, UpdateStatus, VolumeState
 from common.model.node import MAX_CUT_OFF_WAIT
 from common.model.service import Dependency
@@ -18,6 +18,7 @@ from manager.state.lookup import node_name
 from manager.state.services.boot_order import find_booting_dependency
 from manager.state.services.dependencies import (
     find_dependency_cycle,
+    find_post_start_task,
     first_unmet_dependency,
     has_failed_condition,
     has_service_started,
@@ -491,10 +492,20 @@ def _describe_promise_wait(view: StoreView, service: Service, task: Task) -> str
 
 
 def _assess_starting_task(view: StoreView, service: Service) -> Assessment:
+    if task := find_post_start_task(view, service):
+        return _assess_post_start(view, service, task)
     task = next(tasks_in_phase(view, service, "starting"), None)
     if task and task.status.reason in PORT_WAITS:
         return Assessment(CONVERGING, task.status.message, task.status.reason)
     return Assessment(CONVERGING, "waiting for health check")
+
+
+def _assess_post_start(view: StoreView, service: Service, task: Task) -> Assessment:
+    """Report hooks that exceed the ready timeout as an obstacle, so that `up -d` does not wait for them forever."""
+    timeout = ready_timeout(service.spec.labels)
+    if view.now - task.status.timestamp < timedelta(seconds=timeout):
+        return Assessment(CONVERGING, task.status.message, Reason.POST_START)
+    return Assessment(DEGRADED, f"its post_start hooks have not finished within {timeout}s", Reason.POST_START)
 
 
 def _assess_canary(service: Service, counts: TaskCounts, message: str) -> Assessment:

@@ -286,7 +286,15 @@ def _advance_created(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
 def _release_prepared(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.awaited_service:
         return _report_owner_wait(tracked, now)
-    return build_task_status(tracked, TaskState.STARTING, "starting", now)
+    spec = tracked.task.spec.container_spec if tracked.task and tracked.task.spec else None
+    return _starting_status(tracked, now, awaits_hooks=bool(spec and spec.post_start))
+
+
+def _starting_status(tracked: TrackedTask, now: datetime, *, awaits_hooks: bool) -> TaskStatus:
+    if not awaits_hooks:
+        return build_task_status(tracked, TaskState.STARTING, "starting", now)
+    status = build_task_status(tracked, TaskState.STARTING, "waiting for post_start hooks", now)
+    return status.with_reason(Reason.POST_START)
 
 
 def _report_owner_wait(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
@@ -323,8 +331,13 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.status.state is not TaskState.RUNNING:
         if (healthy or err) and not tracked.should_stop:
             return build_task_status(tracked, TaskState.RUNNING, "started", now, err).with_reason(reason)
-        if tracked.status.state.order < TaskState.STARTING.order or tracked.status.reason == Reason.OWNER_WAIT:
-            return build_task_status(tracked, TaskState.STARTING, "starting", now)
+        awaits_hooks = tracked.observed.is_post_start_pending
+        if (
+            tracked.status.state.order < TaskState.STARTING.order
+            or tracked.status.reason == Reason.OWNER_WAIT
+            or awaits_hooks != (tracked.status.reason == Reason.POST_START)
+        ):
+            return _starting_status(tracked, now, awaits_hooks=awaits_hooks)
         if tracked.awaited_ports and not healthy:
             message, reason = _describe_port_wait(tracked)
             if message != tracked.status.message:
