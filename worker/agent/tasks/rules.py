@@ -332,10 +332,11 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
         if (healthy or err) and not tracked.should_stop:
             return build_task_status(tracked, TaskState.RUNNING, "started", now, err).with_reason(reason)
         awaits_hooks = tracked.observed.is_post_start_pending
+        has_outdated_reason = not err and awaits_hooks != (tracked.status.reason == Reason.POST_START)
         if (
             tracked.status.state.order < TaskState.STARTING.order
             or tracked.status.reason == Reason.OWNER_WAIT
-            or awaits_hooks != (tracked.status.reason == Reason.POST_START)
+            or has_outdated_reason
         ):
             return _starting_status(tracked, now, awaits_hooks=awaits_hooks)
         if tracked.awaited_ports and not healthy:

@@ -672,3 +672,24 @@ def test_task_of_an_earlier_release_reports_whether_it_writes_to_a_mount() -> No
     tracked.status = next_status(tracked, NOW)
     assert tracked.status == msgspec.structs.replace(status, has_writable_mount=False)
     assert next_status(tracked, NOW) is None
+
+
+@pytest.mark.parametrize("desired_state", [S.RUNNING, S.SHUTDOWN])
+@pytest.mark.parametrize("health", ["", "starting", "healthy", "unhealthy"])
+@pytest.mark.parametrize("has_pending_hooks", [False, True])
+@pytest.mark.parametrize("reason", ["", Reason.POST_START, Reason.OWNER_WAIT])
+def test_status_of_a_starting_task_settles(desired_state, health, has_pending_hooks, reason) -> None:
+    """The reconciler applies the rules until none changes the status, so two that undo each other would hang the daemon."""
+    labels = {COMPOSE_MODE_LABEL: "true"}
+    tracked = TrackedTask(
+        task=msgspec.structs.replace(task(), desired_state=desired_state, service_annotations=labels),
+        status=TaskStatus(state=S.STARTING).with_reason(reason),
+        observed=observed_container(
+            phase=ContainerPhase.RUNNING, health=health, is_post_start_pending=has_pending_hooks
+        ),
+    )
+
+    for _ in range(10):
+        tracked.status = next_status(tracked, NOW) or tracked.status
+
+    assert next_status(tracked, NOW) is None
