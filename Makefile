@@ -136,6 +136,7 @@ test-wheel: setup
 
 test-vm-smoke:
 	@packaging/setup vms
+	@packaging/setup databases
 	$(PY) -m pytest -q -p tests.harness.rerun tests/vms/test_systemd_smoke.py
 
 test-node:

@@ -87,7 +87,8 @@ def _postgres_image(programs: Path, paths: list[Path], volume: str, data: str) -
         "ExposedPorts": {"5432/tcp": {}},
         "StopSignal": "SIGINT",
     }
-    return archive([busybox_layer(), _host_layer(paths), layer(files)], [], config)
+    modes = {volume.lstrip("/"): 0o1777, "var/run/postgresql": 0o3777}  # so that the server can start as any user
+    return archive([busybox_layer(), _host_layer(paths), layer(files, modes=modes)], [], config)
 
 
 def nginx_image() -> bytes:

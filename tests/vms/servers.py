@@ -8,6 +8,7 @@ from pathlib import Path
 
 from examples.lab.hosts import Lab
 from examples.lab.layout import BRIDGE, Blueprint, Folder, HostAddress
+from examples.lab.vms.accelerator import choose_accelerator
 from examples.lab.vms.files import VmImage
 from tests.harness.servers import Laptop, Servers
 from tests.release.distributions.debian import SHOAL_BIN
@@ -29,12 +30,14 @@ systemctl restart systemd-networkd
 class ServerVm(SystemdVm):
     """A VM whose eth1 is on the lab's bridge. Its eth0 has the same private address as that of every other VM."""
 
-    cpus = 1  # with more virtual CPUs than cores, the guests spin while they wait for a preempted one
-
     def __init__(self, lab: Lab, image: VmImage, directory: Path, address: HostAddress) -> None:
         directory.mkdir()
         super().__init__(image, directory)
         self._lab, self._mac, self.name, self.ip = lab, address.mac, address.name, address.ip
+
+    def processor_options(self) -> list[str]:
+        """Keep the real clock, which the other nodes of a cluster have too."""
+        return ["-accel", choose_accelerator(self._image), "-cpu", "max"]
 
     def qemu_command(self) -> list[str]:
         tap = ["-netdev", f"tap,id=lab,ifname={self.name},script=no,downscript=no"]

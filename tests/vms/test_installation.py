@@ -1,6 +1,5 @@
 """Tests a node's lifecycle under systemd: install, daemon restart, reboot, upgrade and removal."""
 
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,7 +8,7 @@ import pytest
 from common.host.kernel_limits import KERNEL_LIMITS
 from common.version import VERSION
 from tests.harness.wait import until
-from tests.vms.installed import PORT, SystemdVm, boot_systemd_vm
+from tests.vms.installed import HTTPD_SCRIPT, PORT, SystemdVm, boot_systemd_vm
 from tests.vms.wheel_install import install
 
 pytestmark = pytest.mark.slow
@@ -20,7 +19,6 @@ cp "$(command -v busybox)" /tmp/image/bin/
 for applet in sh echo httpd sleep; do ln -s busybox /tmp/image/bin/$applet; done
 tar -C /tmp/image -c . | shoal import - box
 """
-HTTPD_SCRIPT = "echo served >/index.html; exec httpd -f -p 80 -h /"
 
 
 @pytest.fixture(scope="module")
@@ -36,14 +34,6 @@ def low_kernel_limits(systemd_vm: SystemdVm) -> list[str]:
     return [limit.name for limit, value in zip(KERNEL_LIMITS, values, strict=True) if int(value) < limit.minimum]
 
 
-def is_serving(systemd_vm: SystemdVm) -> bool:
-    try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{systemd_vm.port}/", timeout=20) as response:
-            return bool(response.read() == b"served\n")
-    except OSError:
-        return False
-
-
 def container_pid(systemd_vm: SystemdVm, name: str) -> str:
     return systemd_vm.run("shoal", "inspect", "--format", "{{.State.Pid}}", name).strip()
 
@@ -52,11 +42,6 @@ def web_cgroup_limits(systemd_vm: SystemdVm) -> list[str]:
     """Return memory.max and pids.max of the container `web`."""
     script = "cd /sys/fs/cgroup/docker/$(shoal inspect --format '{{.Id}}' web) && cat memory.max pids.max"
     return systemd_vm.run("sh", "-c", script).splitlines()
-
-
-def wait_for_manager(systemd_vm: SystemdVm) -> None:
-    """Containers and the Engine API are available before the manager has started."""
-    until(lambda: systemd_vm.succeeds("shoal", "node", "ls"), "the manager responds", timeout=120, every=1)
 
 
 def test_install_restart_reboot_upgrade_and_remove(
@@ -77,7 +62,7 @@ def check_install(systemd_vm: SystemdVm, directory: Path) -> None:
         "the HAProxy package's own service must be disabled"
     )
     assert "Missing" not in systemd_vm.run("shoald", "setup")
-    wait_for_manager(systemd_vm)
+    systemd_vm.wait_for_manager()
     status = ["shoal", "node", "ls", "--format", "{{.Hostname}} {{.Status}}"]
     until(lambda: systemd_vm.run(*status) == "installed Ready\n", "the node has registered", timeout=120, every=1)
     systemd_vm.run("sh", "-ec", IMPORT_IMAGE_SCRIPT)
@@ -85,7 +70,7 @@ def check_install(systemd_vm: SystemdVm, directory: Path) -> None:
         "shoal", "run", "--detach", "--name", "web", "--restart", "always", "--publish", f"{PORT}:80", "--memory", "64m",
         "--pids-limit", "20", "box", "sh", "-c", HTTPD_SCRIPT,
     )  # fmt: skip
-    until(lambda: is_serving(systemd_vm), "the container serves requests", every=0.5)
+    until(systemd_vm.is_serving, "the container serves requests", every=0.5)
 
 
 def check_daemon_restart(systemd_vm: SystemdVm) -> None:
@@ -103,13 +88,13 @@ def check_daemon_restart(systemd_vm: SystemdVm) -> None:
 
 def check_reboot(systemd_vm: SystemdVm) -> None:
     before = systemd_vm.boot_id()
-    wait_for_manager(systemd_vm)
+    systemd_vm.wait_for_manager()
     systemd_vm.run("shoal", "service", "create", "--name", "steady", "box", "sleep", "100000")
     systemd_vm.succeeds("systemctl", "reboot")
     systemd_vm.wait(before)
     assert low_kernel_limits(systemd_vm) == []
-    until(lambda: is_serving(systemd_vm), "the container serves requests after the reboot", timeout=120, every=1)
-    wait_for_manager(systemd_vm)
+    until(systemd_vm.is_serving, "the container serves requests after the reboot", timeout=120, every=1)
+    systemd_vm.wait_for_manager()
     running = ["shoal", "service", "ps", "--filter", "desired-state=running", "--format", "{{.CurrentState}}", "steady"]
     until(
         lambda: systemd_vm.run(*running).startswith("Running"),
@@ -123,11 +108,11 @@ def check_upgrade(systemd_vm: SystemdVm, directory: Path) -> None:
     before = container_pid(systemd_vm, "web")
     install(systemd_vm, UPGRADE_VERSION, directory)
     assert systemd_vm.run("shoald", "--version").split()[-1] == UPGRADE_VERSION
-    wait_for_manager(systemd_vm)
+    systemd_vm.wait_for_manager()
     version = ["shoal", "node", "ls", "--format", "{{.EngineVersion}}"]
     until(lambda: UPGRADE_VERSION in systemd_vm.run(*version), "the node reports its new version", every=1)
     assert container_pid(systemd_vm, "web") == before
-    assert is_serving(systemd_vm)
+    assert systemd_vm.is_serving()
 
 
 def check_removal(systemd_vm: SystemdVm) -> None:

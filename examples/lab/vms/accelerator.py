@@ -19,6 +19,9 @@ EMULATION_KERNEL_ARGS = (
     "tsc=reliable",  # an emulated clock can stall for longer than a real one
     "no_timer_check",
 )
+# With -icount, the guest's clock advances by one nanosecond per instruction, so that emulation causes no timeouts.
+# Newer processors have vector instructions that are slow to emulate.
+INSTRUCTION_CLOCK_OPTIONS = ("-accel", "tcg", "-cpu", "Westmere,+rdrand", "-icount", "shift=0")
 _PROBE_TIMEOUT = 10.0  # seconds; KVM needs about one
 
 

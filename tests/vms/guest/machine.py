@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 from examples.lab.host import REPO
-from examples.lab.vms.accelerator import EMULATION_KERNEL_ARGS
+from examples.lab.vms.accelerator import EMULATION_KERNEL_ARGS, INSTRUCTION_CLOCK_OPTIONS
 from examples.lab.vms.files import VmImage
 from examples.lab.vms.image import CACHE, write_initramfs
 from tests.harness.machine import run
@@ -47,10 +47,8 @@ def run_machine(image: VmImage) -> int:
     status_file = image.folder / "status"
     kernel_arguments = ["console=ttyS0", "loglevel=1", "panic=-1", "init=/init", *EMULATION_KERNEL_ARGS]
     kernel_arguments.append("apparmor=0")  # this machine may lack the parser
-    # With -icount, the guest's clock advances by one nanosecond per instruction, so that emulation causes no timeouts.
-    # Newer processors have vector instructions that are slow to emulate.
     command = [
-        "qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-cpu", "Westmere,+rdrand", "-icount", "shift=0", "-m", "4096",
+        "qemu-system-x86_64", "-M", "q35", *INSTRUCTION_CLOCK_OPTIONS, "-m", "4096",
         "-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-serial", f"file:{status_file}",
         "-kernel", str(image.kernel), "-initrd", str(image.initramfs), "-append", " ".join(kernel_arguments),
         "-drive", f"file={image.disk},format=raw,if=virtio,cache=unsafe",
