@@ -331,14 +331,8 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.status.state is not TaskState.RUNNING:
         if (healthy or err) and not tracked.should_stop:
             return build_task_status(tracked, TaskState.RUNNING, "started", now, err).with_reason(reason)
-        awaits_hooks = tracked.observed.is_post_start_pending
-        has_outdated_reason = not err and awaits_hooks != (tracked.status.reason == Reason.POST_START)
-        if (
-            tracked.status.state.order < TaskState.STARTING.order
-            or tracked.status.reason == Reason.OWNER_WAIT
-            or has_outdated_reason
-        ):
-            return _starting_status(tracked, now, awaits_hooks=awaits_hooks)
+        if _needs_starting_status(tracked, has_error=bool(err)):
+            return _starting_status(tracked, now, awaits_hooks=tracked.observed.is_post_start_pending)
         if tracked.awaited_ports and not healthy:
             message, reason = _describe_port_wait(tracked)
             if message != tracked.status.message:
@@ -359,6 +353,15 @@ def _describe_port_wait(tracked: TrackedTask) -> tuple[str, str]:
     if tracked.route_ports:
         return tracked.readiness.describe_wait(ports), tracked.readiness.wait_reason(ports)
     return tracked.readiness.describe_backend_wait(ports), Reason.PORT_WAIT
+
+
+def _needs_starting_status(tracked: TrackedTask, *, has_error: bool) -> bool:
+    """Return whether the status misstates what a running container waits for. An error keeps its own reason."""
+    assert tracked.observed is not None
+    status = tracked.status
+    if status.state.order < TaskState.STARTING.order or status.reason == Reason.OWNER_WAIT:
+        return True
+    return not has_error and tracked.observed.is_post_start_pending != (status.reason == Reason.POST_START)
 
 
 def _changed_health_status(tracked: TrackedTask, now: datetime, err: str, reason: str) -> TaskStatus:
