@@ -17,6 +17,7 @@ from manager.stacks.deploys.backup_stops import find_ignored_backup_stops, find_
 from manager.stacks.deploys.database_ports import find_database_port_stops
 from manager.stacks.deploys.empty_volumes import ReplacementFinder, describe_replacements
 from manager.stacks.deploys.footprints import find_deployed_footprints
+from manager.stacks.deploys.one_off_images import find_one_off_image_stops
 from manager.stacks.plans.plan import DeployPlan
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.volumes.detached_volumes import Detachment
@@ -75,7 +76,7 @@ def find_deploy_stops(
 
 
 def find_one_off_stops(view: StoreView, prepared: PreparedDeployment, whole: PreparedDeployment) -> list[str]:
-    """A one-off command updates no service and starts no schedule, but it can publish ports and create volumes."""
+    """A one-off command updates no service and starts no schedule, but it can publish ports, and create or convert volumes."""
     if is_development_cluster(view):
         return []
 
@@ -84,6 +85,7 @@ def find_one_off_stops(view: StoreView, prepared: PreparedDeployment, whole: Pre
     texts = [*find_database_port_stops(prepared, deployed)]
     texts += describe_replacements(prepared.name, replacements)
     texts += find_ignored_backup_stops(view, prepared).values()
+    texts += find_one_off_image_stops(view, prepared)
     return [*dict.fromkeys(texts)]
 
 

@@ -99,3 +99,32 @@ async def test_inactive_schedule_of_a_preview_does_not_stop(manager: Api) -> Non
     await manager.store.commit([PutObject(PreviewGroup(id="g1", spec=PreviewGroupSpec(name="shop-pr")))])
     prepared = prepare_deployment("shop-pr-1", Deployment(project=body()["Project"]))
     assert [*find_unknown_target_stops(manager.store.view(), prepared, DeployedFootprints({}, {}))] == []
+
+
+def database(image: str, volume: str = "data", **fields: Any) -> dict[str, Any]:
+    service = {"image": image, "volumes": [f"{volume}:/data"], "deploy": {"labels": {COMPOSE_MODE_LABEL: ""}}}
+    return {"Project": {"services": {"db": service}, "volumes": {volume: {}}}, **fields}
+
+
+@pytest.mark.parametrize(
+    ("deployed", "requested", "volume", "stops"),
+    [
+        ("postgres:16", "postgres:17", "data", True),
+        ("postgres:16", "postgres:16@sha256:" + "2" * 64, "data", True),
+        ("postgres:16", "docker.io/library/postgres:16", "data", False),
+        ("postgres", "postgres", "data", False),
+        ("postgres:16", "postgres:17", "other", False),
+        ("shop:1", "shop:2", "data", False),
+    ],
+)
+async def test_one_off_stops_before_it_opens_a_data_store_with_another_image(
+    manager: Api, deployed: str, requested: str, volume: str, stops: bool
+) -> None:
+    await manager.post(STACK, database(deployed, Images={"db": {"Digest": "sha256:" + "1" * 64}}))
+    plan = await manager.post(f"{STACK}/run?dry-run=1", database(requested, volume, Only=["db"], AcceptedStops=[]))
+    found = [stop for stop in plan.get("Stops", []) if f"would open its data with {requested}" in stop]
+    assert len(found) == stops
+
+    if stops:
+        await manager.expect_error("POST", f"{STACK}/run", database(requested, Only=["db"], AcceptedStops=[]))
+        await manager.post(f"{STACK}/run", database(requested, Only=["db"], AcceptedStops=found))
