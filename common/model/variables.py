@@ -69,12 +69,14 @@ class ServiceFootprint(Spec, frozen=True, kw_only=True):
     - `data_mounts`: the volume's name or the host path of each writable mount, by target.
     - `backups`: the schedules, by volume name.
     - `image`: the repository of its image, if it has data mounts.
+    - `pinned_image`: the image with its digest, which the service keeps when it returns to the same data.
     """
 
     database_ports: list[tuple[int, int]] = []
     data_mounts: dict[str, str] = {}
     backups: dict[str, str] = {}
     image: str = ""
+    pinned_image: str = ""
 
 
 class StackVariables(Object, frozen=True, kw_only=True):

@@ -21,12 +21,14 @@ from common.notation.backups import BACKUP_LABEL
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.database_ports import DatabasePort, find_database_ports
 from common.specs.volume_labels import REPROVISION_LABEL, mount_placement_labels
+from common.specs.volume_placement import has_volume_affinity
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
 from manager.stacks.revisions import find_stack
 from manager.stacks.selection.coverage import find_services_by_key
 from manager.stacks.services.removed_services import MAX_REMOVED_SERVICES
 from manager.stacks.variables.pending_record import with_updated_record
 from manager.stacks.variables.variable_scope import find_variables_record
+from manager.state.kept_images import find_image_to_record
 from manager.state.previews.previews import find_group_of_stack
 from manager.store.base import Change, StoreView
 
@@ -77,7 +79,15 @@ def describe_footprint(spec: ServiceSpec) -> ServiceFootprint:
         data_mounts={posixpath.normpath(target): source for target, source in sources.items()},
         backups=dict(list_backup_schedules(spec)),
         image=image_repository(spec) if sources else "",
+        pinned_image=find_image_to_record(spec.task_template) if sources else "",
     )
+
+
+def find_former_image(removed: ServiceFootprint, spec: ServiceSpec) -> str:
+    """Return the removed service's image if `spec` returns to data that has no placement to record it, such as an external volume."""
+    placed = {mount.source for mount in list_mounts(spec) if has_volume_affinity(spec.mode, mount)}
+    unplaced = {*describe_footprint(spec).data_mounts.values()} - placed
+    return "" if unplaced.isdisjoint(removed.data_mounts.values()) else removed.pinned_image
 
 
 def image_repository(spec: ServiceSpec) -> str:

@@ -10,7 +10,7 @@ Services without data stay on the release of a service that keeps their image, s
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -22,6 +22,7 @@ from common.compose.service_names import compose_service_key
 from common.model import EPOCH, PinnedImage, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
 from common.text.image_reference import ImageReference, parse_reference
+from manager.stacks.deploys.footprints import find_deployed_footprints, find_former_image
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
 from manager.state.software import is_data_store
@@ -107,7 +108,7 @@ def _find_unselected_keepers(
         if key in prepared.services or ONE_OFF_LABEL in spec.labels or not has_service_data(view, spec):
             continue
         for tag in tags.values():
-            old = _find_previous_pin(view, spec, service, tag.reference, tag.new)
+            old = _find_previous_pin(find_previous_images(view, spec, service), service, tag.reference, tag.new)
             if old is None or old.digest == tag.new.digest:
                 continue
             moved = MovedTag(tag.key, tag.reference, old, tag.new)
@@ -126,6 +127,7 @@ def _find_keeper(tag: _ResolvedTag, keepers: Sequence[MovedTag]) -> MovedTag | N
 def _list_resolved_tags(view: StoreView, prepared: PreparedDeployment) -> Iterator[_ResolvedTag]:
     deployment = prepared.deployment
     deployed = {service.spec.name: service for service in view.find(Service, "stack", prepared.name)}
+    removed = find_deployed_footprints(view, prepared).removed if deployment.resolved_tags else {}
     for key, spec in prepared.services.items():
         container = spec.task_template.container_spec
         new = deployment.images.get(key)
@@ -134,21 +136,25 @@ def _list_resolved_tags(view: StoreView, prepared: PreparedDeployment) -> Iterat
         if not runtime_policy(spec.labels).is_deployed_with_project:
             continue
 
+        existing = deployed.get(spec.name)
+        images = [*find_previous_images(view, spec, existing)]
+        if key in removed and (former := find_former_image(removed[key], spec)):
+            images.append(former)
+
         reference = parse_reference(container.image).with_default_tag()
-        old = _find_previous_pin(view, spec, deployed.get(spec.name), reference, new)
-        yield _ResolvedTag(key, reference, old, new)
+        yield _ResolvedTag(key, reference, _find_previous_pin(images, existing, reference, new), new)
 
 
 def _find_previous_pin(
-    view: StoreView, spec: ServiceSpec, existing: Service | None, tag: ImageReference, new: PinnedImage
+    images: Iterable[str], existing: Service | None, tag: ImageReference, new: PinnedImage
 ) -> PinnedImage | None:
-    """Return what `tag` stood for when the service or its data last used it."""
+    """Return what `tag` stood for among the `images` that the service or its data last used."""
     platforms = new.platforms
     if existing is not None:
         placement = existing.spec.task_template.placement
         platforms = placement.platforms if placement else []
 
-    for image in find_previous_images(view, spec, existing):
+    for image in images:
         previous = parse_reference(image).with_default_tag()
         if previous._replace(digest="") == tag:
             return PinnedImage(digest=previous.digest, platforms=platforms)

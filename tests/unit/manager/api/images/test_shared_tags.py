@@ -3,9 +3,10 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Service
+from common.model import Node, Service
 from common.model.volume_placement import VolumePlacement, VolumePlacementSpec
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS
@@ -116,3 +117,31 @@ async def test_requests_of_earlier_clients_keep_the_image(manager: Api, policy: 
     await deploy(manager, "gitea/gitea", "1")
     releases = await deploy(manager, "gitea/gitea", "2", MovedTags=policy, DataStoreTags=data_stores)
     assert releases == {"app": "1", "migrate": "1"}
+
+
+NFS = {"driver_opts": {"type": "nfs", "device": ":/data", "o": "addr=192.0.2.1"}}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "release"),
+    [
+        (NFS, NFS, "1"),
+        ({"external": True}, {"external": True}, "1"),
+        (NFS, {**NFS, "name": "other"}, "2"),
+        ({}, {}, "2"),  # it has no placement, so it was deleted or never created
+    ],
+)
+async def test_service_keeps_its_image_after_down_if_its_data_is_external_or_shared(
+    manager: Api, before: dict[str, Any], after: dict[str, Any], release: str
+) -> None:
+    node = manager.store.view().get(Node, NODE)
+    assert node is not None
+    await manager.store.commit([PutObject(replace(node, description=replace(node.description, volumes=["data"])))])
+
+    def with_volume(volume: dict[str, Any]) -> dict[str, Any]:
+        return {**encode("kong", "1")["Project"], "volumes": {"data": volume}}
+
+    await deploy(manager, "kong", "1", Project=with_volume(before))
+    await manager.call("DELETE", f"{STACKS}/shop")
+    await manager.settle()
+    assert await deploy(manager, "kong", "2", Project=with_volume(after)) == {"app": release, "migrate": release}
