@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from ipaddress import ip_address
 
 from common.compose.names import READY_TIMEOUT_LABEL
@@ -196,9 +196,20 @@ def _check_endpoint(spec: EndpointSpec) -> None:
         if spec.mode == "dnsrr" and port.publish_mode == "ingress":
             raise InvalidArgument("EndpointSpec: port published with ingress mode can't be used with dnsrr mode")
         _check_port_routing(port)
-    published = Counter((p.protocol, p.published_port) for p in claimed_ports(spec.ports))
-    if any(count > 1 for count in published.values()):
-        raise InvalidArgument("EndpointSpec: duplicate published ports provided")
+    _check_duplicate_ports(spec)
+
+
+def _check_duplicate_ports(spec: EndpointSpec) -> None:
+    """A port can be published several times only on distinct, specific addresses."""
+    host_ips: defaultdict[tuple[str, int], list[str]] = defaultdict(list)
+    for port in claimed_ports(spec.ports):
+        host_ips[port.protocol, port.published_port].append(port.host_ip)
+
+    for listed in host_ips.values():
+        addresses = {ip_address(text) for text in listed if text}
+        specific = [address for address in addresses if not address.is_unspecified]
+        if len(listed) > max(len(specific), 1):
+            raise InvalidArgument("EndpointSpec: duplicate published ports provided")
 
 
 def _check_host_ip(port: PortConfig, prefix: str) -> None:

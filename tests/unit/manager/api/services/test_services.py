@@ -337,10 +337,23 @@ async def test_port_conflicts_between_services(manager: Api, existing: Json, req
     assert allowed or "is already in use by service 'web'" in response["message"]
 
 
+async def test_port_can_be_published_on_several_addresses(manager: Api) -> None:
+    port = {"TargetPort": 80, "PublishedPort": 81, "PublishMode": "host"}
+    ports = [port | {"HostIP": address} for address in ("127.0.0.1", "::1")]
+    await manager.post("/services/create", make_service_spec(EndpointSpec={"Ports": ports}))
+    await manager.settle()
+
+    (task,) = manager.store.view().all(Task)
+    assert [each.host_ip for each in task.endpoint_ports] == ["127.0.0.1", "::1"]
+
+
 @pytest.mark.parametrize(
     ("ports", "expected"),
     [
         ([{"PublishMode": "host"}, {}], "duplicate published ports"),
+        ([{"PublishMode": "host", "HostIP": ip} for ip in ("127.0.0.1", "")], "duplicate published ports"),
+        ([{"PublishMode": "host", "HostIP": ip} for ip in ("127.0.0.1", "0.0.0.0")], "duplicate published ports"),
+        ([{"PublishMode": "host", "HostIP": ip} for ip in ("::1", "0::1")], "duplicate published ports"),
         ([{"Policy": "local", "HealthPort": 8080}], "duplicate published ports"),
         ([{"Policy": "nearest"}], "unknown policy 'nearest': use local, or omit it"),
         ([{"Policy": "local", "PublishMode": "host"}], "policy=local requires mode=ingress"),
