@@ -270,7 +270,7 @@ def test_service_that_has_autoscaled_to_one_task_waits_for_approval(cluster: Sim
     autoscale = Autoscale(min=1, max=4, cpu=50)
     deploy_versions(cluster, *(replace(spec(image, replicas=1), autoscale=autoscale) for image in ("web:1", "web:2")))
     assert (running_images(cluster), update_state(cluster)) == (["web:1"], "paused")
-    assert "waiting for approval" in update_message(cluster)
+    assert "no canary has tested the new one; waiting for approval" in update_message(cluster)
     approve(cluster)
     assert (running_images(cluster), update_state(cluster)) == (["web:2"], "completed")
 

@@ -56,8 +56,10 @@ def _await_quiet_period(view: StoreView, service: Service, rollout: Rollout, qui
 
 
 def _approval_message(service: Service, rollout: Rollout) -> str:
-    step = f"are waiting for approval: shoal service approve {service.spec.name}"
-    return _progress_message(rollout, step) + rollout.failure_summary
+    step = f"waiting for approval: shoal service approve {service.spec.name}"
+    if len(rollout.slots) == 1 and not rollout.canary_slots:
+        return f"the only task keeps the old version, so no canary has tested the new one; {step}"
+    return _progress_message(rollout, f"are {step}") + rollout.failure_summary
 
 
 def _progress_message(rollout: Rollout, outlook: str) -> str:
