@@ -39,7 +39,8 @@ from manager.dispatcher.status import TaskStatusWriter
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.dispatcher.usage.recorder import UsageRecorder
 from manager.dispatcher.volume_states import VolumeStateWriter
-from manager.scheduling.scheduler.evacuation import is_evacuating, list_pending_evacuations
+from manager.scheduling.scheduler.evacuation import list_pending_evacuations
+from manager.state.tasks.slots import is_evacuating
 from manager.store.base import Store
 
 RETRY_DELAY = 0.5  # seconds before a failed node registration is retried

@@ -14,6 +14,7 @@ from common.model.web import WebRoute
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
+from tests.simulation.project_specs import LOOPBACK, service
 from tests.simulation.shutdowns import WEB, boot, deploy_volume, edit_node, report_shutdown
 from tests.simulation.volumes import volume_service_spec
 
@@ -243,3 +244,41 @@ def test_task_without_a_restart_policy_returns_to_the_only_node_with_its_image(
     boot(sim, task.node_id)
     sim.advance(120)
     assert [each.node_id for each in sim.running("web")] == [task.node_id]
+
+
+@pytest.mark.parametrize("cause", ["drain", "shutdown"])
+def test_routed_task_with_a_loopback_port_serves_until_its_replacement_does(
+    sim: Simulation, monkeypatch: pytest.MonkeyPatch, cause: str
+) -> None:
+    sim.create("web", replace(service(name="web", port=LOOPBACK), web=WEB.web))
+    sim.advance(10)
+    [old] = sim.running("web")
+    serving: list[int] = []
+
+    def count_serving_tasks(_: object) -> None:
+        serving.append(sum(task.desired_state is TaskState.RUNNING for task in sim.running("web")))
+
+    monkeypatch.setattr(sim, "check_commit", count_serving_tasks)
+    if cause == "drain":
+        sim.set_node(old.node_id, availability="drain")
+    else:
+        report_shutdown(sim, old.node_id)
+    sim.advance(60)
+
+    [new] = sim.running("web")
+    assert new.node_id != old.node_id
+    assert min(serving) == 1
+    assert not list_pending_evacuations(sim.view, old.node_id)
+
+
+@pytest.mark.parametrize(("address", "moves"), [("127.0.0.1", True), ("10.0.0.1", False)])
+def test_volume_of_a_routed_service_leaves_unless_others_reach_its_port(
+    sim: Simulation, address: str, moves: bool
+) -> None:
+    endpoint = EndpointSpec(ports=[replace(LOOPBACK, host_ip=address)])
+    volume = deploy_volume(sim, replace(volume_service_spec(copies="1"), web=WEB.web, endpoint_spec=endpoint))
+    before = volume.placement
+    report_shutdown(sim, before.primary)
+    for _ in range(4):
+        volume.run_round()
+    assert volume.writers() == ({*before.replicas} if moves else {before.primary})

@@ -6,7 +6,8 @@ from msgspec.structs import replace
 from common.compose.names import STACK_LABEL
 from common.model import Network, NetworkSpec, Node, Task, TaskState, UpdateConfig
 from common.model.service import Dependency, NetworkAttachmentConfig, TaskRestartPolicy
-from manager.scheduling.scheduler.evacuation import is_evacuating, list_pending_evacuations
+from manager.scheduling.scheduler.evacuation import list_pending_evacuations
+from manager.state.tasks.slots import is_evacuating
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.shutdowns import WEB, boot, deploy_volume, edit_node, report_shutdown

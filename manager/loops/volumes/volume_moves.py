@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from common.model import Node, Service, Task, VolumePlacement, VolumeState
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_NEEDS_STOP, MOVE_READY, MOVE_SENDING
-from manager.scheduling.scheduler.evacuation import is_evacuating, is_evacuating_volumes, select_evacuation_target
+from manager.scheduling.scheduler.evacuation import is_evacuating_volumes, select_evacuation_target
 from manager.scheduling.scheduler.replicas import (
     MOVE_RETRY_DELAY,
     can_be_primary,
@@ -38,7 +38,7 @@ from manager.state.images.standby import find_move_image_error, is_move_target_p
 from manager.state.lookup import node_name
 from manager.state.services.disruption import find_unhealthy_sibling_task
 from manager.state.tasks.held_containers import is_container_held
-from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.slots import is_evacuating, should_task_run
 from manager.state.volumes.volume_lineage import has_current_replica
 from manager.state.volumes.volume_losses import SetAsideVolume, find_abandoned_data
 from manager.state.volumes.volume_restores import active_restores

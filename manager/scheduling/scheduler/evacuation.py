@@ -35,13 +35,14 @@ from manager.state.tasks.sidecars import list_live_tasks, list_other_members
 from manager.state.tasks.slots import (
     awaits_dependencies,
     has_job_mode,
+    is_evacuating,
     is_task_stopped,
     restart_policy,
     service_mode_name,
     should_task_run,
 )
 from manager.state.volumes.colocation import colocated_volumes, has_socket_link
-from manager.state.volumes.slot_pins import has_pinned_ports, inherited_volumes, is_pinnable
+from manager.state.volumes.slot_pins import awaited_local_ports, inherited_volumes, is_pinnable
 from manager.state.volumes.volume_restores import active_restores
 from manager.state.volumes.volumes import (
     data_volume_names,
@@ -53,13 +54,6 @@ from manager.store.base import StoreView
 from manager.store.indices import slot_key
 
 ServiceTask = tuple[Service, Task]
-
-
-def is_evacuating(node: Node | None) -> bool:
-    """Return whether the node is shutting down, and waits for its tasks and volumes to move."""
-    if node is None or node.status.shutdown is None:
-        return False
-    return node.status.shutdown.evacuating and node.status.state == "ready"
 
 
 def _loses_quorum(view: StoreView, node_id: str) -> bool:
@@ -188,7 +182,9 @@ def _find_volume_users(view: StoreView, group: Sequence[VolumePlacement]) -> Ite
 
 
 def _can_follow_volumes(view: StoreView, service: Service, task: Task) -> bool:
-    if has_job_mode(service) or has_pinned_ports(service.spec) or has_socket_link(view, service):
+    if has_job_mode(service) or has_socket_link(view, service):
+        return False
+    if is_pinnable(service.spec) and awaited_local_ports(service.spec):
         return False
     return find_unhealthy_sibling_task(view, service, task.slot) is None
 

@@ -34,7 +34,7 @@ from manager.scheduling.scheduler.obstacles import Obstacle
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.constraints import fits_platform
 from manager.state.lookup import node_name
-from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.slots import can_keep_tasks, is_evacuating, should_task_run
 from manager.state.volumes.colocation import (
     SERVICE_LINKS,
     ColocationGroup,
@@ -85,7 +85,7 @@ class NodeAffinity(NamedTuple):
     report_wait: str = ""  # describes the nodes' reports that could still change the choice
     members: tuple[MemberNeeds, ...] = ()  # the rest of its sidecar group, which must be able to follow
     follows_member: bool = False  # `required` is only the current node of another member
-    leaves_in_outage: bool = False  # `required` ends once that node is down or drained
+    leaves_in_outage: bool = False  # `required` ends once that node is down, drained or shutting down
     awaits_owner: bool = False  # the service whose namespace it shares has no node
 
     @property
@@ -284,7 +284,7 @@ def _keeps_ports(view: StoreView, service: Service, pin: SlotPin, template: Task
     node = view.get(Node, pin.node_id)
     if not pin.has_ports or not node_local_ports(service.spec) or node is None:
         return False
-    is_out_of_service = node.status.state == "down" or node.spec.availability == "drain"
+    is_out_of_service = not can_keep_tasks(node) or is_evacuating(node)
     if is_out_of_service and not awaited_local_ports(service.spec):
         return False
 

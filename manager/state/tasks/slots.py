@@ -161,6 +161,13 @@ def can_keep_tasks(node: Node | None) -> bool:
     return node is not None and node.status.state != "down" and node.spec.availability != "drain"
 
 
+def is_evacuating(node: Node | None) -> bool:
+    """Return whether the node is shutting down, and waits for its tasks and volumes to move."""
+    if node is None or node.status.shutdown is None:
+        return False
+    return node.status.shutdown.evacuating and node.status.state == "ready"
+
+
 def accepts_tasks(node: Node) -> bool:
     """Return whether new tasks may be assigned to the node, now or once it is ready."""
     return node.status.state != "down" and node.status.shutdown is None and node.spec.availability == "active"

@@ -73,7 +73,7 @@ def node_local_ports(spec: ServiceSpec) -> list[PortConfig]:
 
 
 def awaited_local_ports(spec: ServiceSpec) -> list[PortConfig]:
-    """Return the node-local ports for which a task waits if its node is down or drained.
+    """Return the node-local ports for which a task waits if its node is down, drained or shutting down.
 
     A route serves the task from any node, and must not fail for the sake of a loopback port that only that node can reach.
     """
