@@ -129,7 +129,7 @@ def scale(session: CliSession, /, names: tuple[str, ...], **_: object) -> None:
     for name, replicas in [*map(parse_scale, names)]:
         (service,) = find_project_services(session, [name])
         targets[service["Spec"]["Name"]] = replicas
-    scale_services(session.client, targets, detach=False)
+    scale_services(session.client, targets, detach=False, awaits_removals=True)
 
 
 @click.command(cls=ShoalCommand, usage="SERVICE [SERVICE...]", examples=["shoal compose wait tests"])

@@ -30,7 +30,9 @@ def scale(session: CliSession, detach: bool, names: tuple[str, ...]) -> None:
     scale_services(session.client, targets, detach=detach)
 
 
-def scale_services(client: DaemonClient, targets: dict[str, int], *, detach: bool) -> None:
+def scale_services(
+    client: DaemonClient, targets: dict[str, int], *, detach: bool, awaits_removals: bool = False
+) -> None:
     """Set each service's number of replicas. Raises CliError for those that failed, after scaling the others."""
     errors, scaled = [], []
     for name, replicas in targets.items():
@@ -40,7 +42,7 @@ def scale_services(client: DaemonClient, targets: dict[str, int], *, detach: boo
         except (ApiError, ValueError) as error:
             errors.append(f"{name}: {error}")
     for service_id in scaled:
-        wait_for_service(client, service_id, detach=detach)
+        wait_for_service(client, service_id, detach=detach, awaits_removals=awaits_removals)
     if errors:
         raise CliError("\n".join(errors))
 

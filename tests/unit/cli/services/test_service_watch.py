@@ -204,3 +204,19 @@ def test_replicas_column_shows_completed_and_unhealthy_states() -> None:
     assert format_replicas({**service, "Health": {"Done": 0, "Wanted": 1}}, detailed=True) == "0/1"
     for state, expected in (("failed", "0/1 (unhealthy)"), ("troubled", "0/1")):
         assert format_replicas({**service, "Health": {"State": state, "Cause": "unhealthy"}}, detailed=True) == expected
+
+
+@pytest.mark.parametrize(("awaits_removals", "unseen"), [(True, 0), (False, 3)])
+def test_wait_for_removals_ends_when_the_removed_replica_has_stopped(awaits_removals: bool, unseen: int) -> None:
+    services = ScriptedClient(("well", {}))
+    states = ["running", "running", "shutdown"]
+
+    def get(path: str, **_: Any) -> Any:
+        if path != "/tasks":
+            return services.get(path)
+        kept = {"DesiredState": "running", "Status": {"State": "running"}}
+        return [kept, {"DesiredState": "remove", "Status": {"State": states.pop(0)}}]
+
+    client: Any = SimpleNamespace(clock=time, get=get)
+    wait_for_service(client, "svc", detach=False, awaits_removals=awaits_removals)
+    assert len(states) == unseen
