@@ -186,14 +186,12 @@ def test_default_update_waits_for_the_new_port_and_for_requests_in_progress(shoa
 
 
 def test_request_scales_service_up_from_zero(shoald: Daemon, services: Services) -> None:
-    """The request waits for the new task. A denied client does not trigger a scale-up."""
+    """The request waits until the new task listens, even without a health check. A denied client does not trigger a scale-up."""
     scaled_to_zero = {"Mode": {"Replicated": {"Replicas": 0}}, "Autoscale": {"Min": 0, "Max": 1}}
-    health = {"Test": ["CMD", "wget", "-qO/dev/null", "localhost"], "Interval": 10**8}
+    slow_start = ["sh", "-c", 'sleep 2; exec "$@"', "sh", *WEB]
     closed = {"Host": "closed.example.com", "Port": 80, "Allow": ["192.0.2.0/24"]}
     for name, route in (("closed", closed), ("shop", SHOP_ROUTE)):
-        services.create_through_api(
-            {"Command": [*WEB], "Healthcheck": health}, Name=name, Web=[route], **scaled_to_zero
-        )
+        services.create_through_api({"Command": slow_start}, Name=name, Web=[route], **scaled_to_zero)
     until(lambda: "308" in curl(shoald, "http://shop.example.com/", "-i"), shoald.tail)
     assert "no task" not in shoald.shoal("web", "ls").stdout, "being scaled to zero is not an error"
     assert "403" in curl(shoald, "https://closed.example.com/")
