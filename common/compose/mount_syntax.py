@@ -1,4 +1,4 @@
-"""Parses the short syntax of a compose service's `volumes`."""
+"""Parses the short syntax of a compose service's `volumes`, and the bind options of a top-level volume."""
 
 from __future__ import annotations
 
@@ -7,13 +7,20 @@ import sys
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.values import as_str
+from common.compose.values import as_labels, as_str
 
 _MODES = {"ro", "rw", "nocopy", "z", "Z", "cached", "delegated", "consistent"}
 # Compose ignores unknown modes, so published files have these typos. Such a mount is writable there, too.
 _MODES_WITHOUT_COMMA = {"roz", "roZ", "rwz", "rwZ"}
 _PROPAGATIONS = {"private", "rprivate", "shared", "rshared", "slave", "rslave"}
 _DRIVE_SOURCE = re.compile(r"[a-zA-Z]:[\\/][^:]*:/")  # unlike "c:/data:ro", which mounts the volume c
+
+
+def bound_device(volume: dict[str, Any], where: str) -> str:
+    """Return the directory that a top-level volume bind-mounts, or "". Raises ComposeError."""
+    options = as_labels(volume.get("driver_opts"), f"{where}.driver_opts")
+    binds = "bind" in options.get("o", "").split(",") and volume.get("driver") in (None, "", "local")
+    return options.get("device", "") if binds else ""
 
 
 def expand_short_mount_syntax(value: Any, where: str) -> dict[str, Any]:

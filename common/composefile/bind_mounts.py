@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from common.compose.keys import require_compose_map
-from common.compose.mount_syntax import expand_short_mount_syntax
+from common.compose.mount_syntax import bound_device, expand_short_mount_syntax
 from common.compose.values import as_labels, as_list, as_str
 from common.composefile.load import MergedComposeFiles
 from common.specs.bind_mounts import can_hold_data
@@ -89,13 +89,6 @@ def _relative_bind_options(name: str, compose: MergedComposeFiles) -> dict[str, 
     if not device or device.startswith(("/", ":")):
         return {}
     return as_labels(entry["driver_opts"], f"volumes.{name}.driver_opts")
-
-
-def bound_device(volume: Entry, where: str) -> str:
-    """Return the directory that a top-level volume bind-mounts, or "". Raises ComposeError."""
-    options = as_labels(volume.get("driver_opts"), f"{where}.driver_opts")
-    binds = "bind" in options.get("o", "").split(",") and volume.get("driver") in (None, "", "local")
-    return options.get("device", "") if binds else ""
 
 
 def _resolve_mount(value: Any, compose: MergedComposeFiles, where: str) -> Entry:

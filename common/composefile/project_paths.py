@@ -10,10 +10,9 @@ from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
 from common.compose.keys import require_compose_map
-from common.compose.mount_syntax import expand_short_mount_syntax
+from common.compose.mount_syntax import bound_device, expand_short_mount_syntax
 from common.compose.names import EXTENSION_KEY
 from common.compose.values import as_bool, as_list, as_str
-from common.composefile.bind_mounts import bound_device
 from common.composefile.load import MergedComposeFiles
 from common.fs.local_files import to_posix_path
 from common.project_paths import display_path, path_below

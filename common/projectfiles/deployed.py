@@ -6,8 +6,8 @@ import posixpath
 from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from common.compose.mount_syntax import bound_device
 from common.compose.names import Sections
-from common.composefile.bind_mounts import bound_device
 from common.project_paths import CONTENT_NAME, CONTENT_POLICY_LABEL, FILES_IMAGE_LABEL, PATH_KIND_LABEL
 from common.projectfiles.path_history import PathHistory
 

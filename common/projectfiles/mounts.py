@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
+from common.compose.mount_syntax import bound_device
 from common.compose.names import EXTENSION_KEY, Sections
 from common.compose.values import as_bool, as_str
-from common.composefile.bind_mounts import bound_device
 from common.composefile.project_paths import MOVE_SETTINGS, PATHS_KEY, ProjectPaths
 from common.project_paths import (
     AUTOMATIC,
