@@ -8,10 +8,9 @@ and so do intervals such as `@every 90m`, which are counted from the Unix epoch.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
 from itertools import count
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from common.errors import InvalidArgument
 from common.model import EPOCH, SECOND
@@ -45,6 +44,8 @@ def has_fixed_times(schedule: Schedule) -> bool:
 
 def validate_cron_schedule(schedule: Schedule) -> None:
     """Raise InvalidArgument if the time zone or the expression is invalid, or the schedule never fires."""
+    from zoneinfo import ZoneInfoNotFoundError
+
     from cronsim import CronSimError
 
     try:
@@ -106,5 +107,7 @@ def _parse_interval(cron: str) -> timedelta:
     return timedelta(seconds=seconds)
 
 
-def _zone(name: str) -> ZoneInfo:
+def _zone(name: str) -> tzinfo:
+    from zoneinfo import ZoneInfo  # imported lazily, because most clusters have no schedules
+
     return ZoneInfo(name or "UTC")

@@ -7,7 +7,6 @@ Port rules are stateless, because tunnel packets bypass connection tracking.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from difflib import SequenceMatcher
 
 from common.host.firewall.config import BRIDGE_GROUP, FirewallConfig
 from common.host.firewall.iptables_listing import FilterTable
@@ -103,6 +102,8 @@ def _list_rules(config: FirewallConfig, tool: str, chain: str, ports: list[str])
 
 def _plan_own_chain(table: FilterTable, own: str, rules: list[str]) -> Iterator[str]:
     """Give a chain these rules in this order. Insertions come first, so that a rule that moves is never missing."""
+    from difflib import SequenceMatcher  # imported lazily to save memory
+
     if own not in table.chains:
         yield f"-N {own}"
     matcher = SequenceMatcher(None, table.chains.get(own, []), rules, autojunk=False)

@@ -6,7 +6,6 @@ An interval yields no LOW sample unless every node that matters has reported it,
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from statistics import median
 
 from common.model.overload import HIGH_USAGE, RECOVERED_USAGE
 from common.protocol.wire import USAGE_INTERVAL, RouteSample
@@ -85,7 +84,8 @@ def _classify_requests(requests: RouteSample) -> Level:
 
     by_minute = [requests.failures_by_minute.get(minute, 0) for minute in range(_MINUTES_PER_INTERVAL)]
     has_enough_requests = requests.total >= MIN_REQUESTS and sum(by_minute) >= MIN_FAILURES
-    steady_failures = min(median(by_minute) * _MINUTES_PER_INTERVAL, requests.failed)
+    median = sorted(by_minute)[len(by_minute) // 2]
+    steady_failures = min(median * _MINUTES_PER_INTERVAL, requests.failed)
     if has_enough_requests and steady_failures > HIGH_FAILURE_SHARE * requests.total:
         return Level.HIGH
     return Level.ELEVATED

@@ -1,8 +1,10 @@
-"""Tests that the daemon returns freed memory to the operating system."""
+"""Tests that the daemon returns freed memory to the operating system, and does not load libraries that it does not need."""
 
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
 
 REPO = Path(__file__).resolve().parents[3]
 BURST = """
@@ -31,3 +33,11 @@ asyncio.run(main())
 
 def test_memory_is_released_after_an_allocation_burst() -> None:
     subprocess.run([sys.executable, "-c", BURST], cwd=REPO, check=True, timeout=300)
+
+
+@pytest.mark.parametrize("module", ["worker.daemon", "manager.daemon"])
+def test_daemon_starts_without_libraries_that_few_nodes_need(module: str) -> None:
+    program = f"import sys, shoal.daemon, {module}; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True, cwd=REPO).split()
+
+    assert not {"common.web.dns_provider_packages", "sqlite3", "statistics", "yaml", "zoneinfo"} & {*loaded}

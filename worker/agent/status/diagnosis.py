@@ -12,7 +12,6 @@ from common.errors import ShoalError
 from common.protocol.checkup import WARNING, DoctorFinding
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import NetworkReport, NetworkRequest, is_digest_mismatch
-from common.web.dns_provider_packages import list_missing_packages, provider_install_command
 from worker.network.base import ClusterNetworks
 
 NETWORK_CHECK_TIMEOUT = 45.0  # seconds, in a whole-node check; managers give up after 60
@@ -51,6 +50,9 @@ async def build_doctor_report(
 
 def check_dns_provider_packages(provider: str) -> list[DoctorFinding]:
     """Check that this manager could complete DNS-01 challenges as the leader."""
+    # imported lazily to save memory
+    from common.web.dns_provider_packages import list_missing_packages, provider_install_command
+
     missing = list_missing_packages(provider)
     if not missing:
         return []

@@ -9,19 +9,21 @@ from __future__ import annotations
 
 import heapq
 import os
-import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from common.errors import NoSpace, ShoalError
 from worker.storage.replication.manifest import BLOCK_SIZE, FINGERPRINT_KEY_SIZE, FINGERPRINT_SIZE, FileManifestEntry
+
+if TYPE_CHECKING:
+    import sqlite3
 
 MANIFESTS_DIR = "lists"
 _INDEX_FILE = ".index"  # earlier releases take any name without a dot for a manifest
@@ -89,6 +91,8 @@ def _path_of(key: bytes) -> bytes:
 @contextmanager
 def open_volume_index(path: Path, new_key: bytes = b"") -> Iterator[VolumeIndex]:
     """Open or create an index. Uncommitted changes are discarded on exit. Raises NoSpace, or ShoalError if it is corrupt."""
+    import sqlite3  # imported lazily, because most nodes replicate no volume
+
     try:
         with closing(sqlite3.connect(path)) as database:
             yield VolumeIndex(database, new_key or os.urandom(FINGERPRINT_KEY_SIZE))
