@@ -16,6 +16,7 @@ from ipaddress import ip_address, ip_network
 
 from bench.figure import BenchResult
 from bench.network_paths import BULK_SIZE, NetworkPath, measure_round_trip, measure_throughput
+from common.host.firewall.config import BRIDGE_GROUP
 from common.ids import random_object_id
 from common.model import Network, NetworkSpec
 from common.model.network import IPAM, IPAMPool
@@ -118,7 +119,7 @@ def _set_up_vxlan(addresses: Mapping[Host, str], underlay: str) -> None:
         mac, mtu = f"02:42:0a:c8:00:{number:02x}", str(int(host.run("cat", f"/sys/class/net/{underlay}/mtu")) - 50)
         for line in (
             f"netns add {name}",
-            f"link add hbr mtu {mtu} type bridge",
+            f"link add hbr mtu {mtu} group {BRIDGE_GROUP} type bridge",  # exempt from br_netfilter, like Shoal's
             f"link add hvx mtu {mtu} type vxlan id 99 dstport 4799 local {addresses[host]} nolearning proxy",
             "link set hvx master hbr up",
             "link set hbr up",

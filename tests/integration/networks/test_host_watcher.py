@@ -1,7 +1,9 @@
 """Tests that a node follows changes of the host's sysctls, addresses and MTU while its sandboxes keep running."""
 
+import asyncio
 import errno
 import re
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -10,7 +12,8 @@ from msgspec.structs import replace
 from common.model import Network, NetworkSpec, Node, NodeDescription, WireGuard
 from manager.findings.nodes import ingress_findings
 from tests.harness.netns import call_greeter, greeter, in_namespace
-from tests.harness.networks import NetworkTestbed, make_overlay, make_peer, network_testbed
+from tests.harness.networks import NetworkTestbed, address, make_overlay, make_peer, network_testbed
+from tests.harness.wait import eventually
 from worker.host.host import host_info
 from worker.network.base import LocalNodeInfo, NetworkSandbox
 from worker.network.wireguard import keys
@@ -63,22 +66,62 @@ async def test_forwarding_is_restored_for_the_ip_versions_in_use() -> None:
             assert (await call_greeter(sandbox.path, node.host.outside_address6))[0] == "far"
 
 
-async def test_bridge_filtering_is_only_reported_while_another_bridge_is_in_use() -> None:
+def is_filtered(node: NetworkTestbed, bridge: str) -> bool:
+    return "nf_call_iptables 1" in on_host(node, f"ip -d link show {bridge}")
+
+
+async def test_bridge_filtering_stays_on_for_foreign_bridges_only() -> None:
     filtering = "net.bridge.bridge-nf-call-iptables"
     if not Path("/proc/sys/net/bridge").exists():
         pytest.skip("br_netfilter is not loaded")
 
     async with network_testbed() as node:
-        await node.open("task")
-        on_host(node, "ip link add cni0 type bridge")
-        on_host(node, "ip link add pod master cni0 type veth peer name pod-peer")
-        on_host(node, f"sysctl {filtering}=1 net.ipv4.ip_forward=0")
-        assert "bridge cni0" in (await check(node)).forwarding_error
-        assert on_host(node, f"sysctl -n {filtering} net.ipv4.ip_forward").split() == ["1", "1"]
-
-        on_host(node, "ip link delete pod")
+        await node.networks.create(NetworkSpec(name="app"))
+        client = await node.open("client", "app")
+        server = await node.open("server", "app")
+        on_host(node, "ip link add cni0 up type bridge")
+        on_host(node, "nft add table ip other")
+        on_host(node, "nft add chain ip other forward { type filter hook forward priority 0 ; policy drop ; }")
+        on_host(node, "nft add counter ip other bridged")
+        on_host(node, "nft add rule ip other forward iifname cni0 counter name bridged accept")
+        on_host(node, f"sysctl {filtering}=1")
         assert await check(node) == NodeDescription()
         assert on_host(node, f"sysctl -n {filtering}") == "0"
+
+        async with greeter(server.path, "server"):
+            assert (await call_greeter(client.path, address(server, "app")))[0] == "server"
+
+        for number, sandbox in enumerate((client, server), 1):
+            on_host(node, f"ip link add pod{number} up master cni0 type veth peer name pod netns {sandbox.path}")
+            in_namespace(sandbox.path, *f"ip addr add 10.217.0.{number}/24 dev pod".split())
+            in_namespace(sandbox.path, "ip", "link", "set", "pod", "up")
+        async with greeter(server.path, "pod"):
+            assert (await call_greeter(client.path, "10.217.0.2"))[0] == "pod"
+        assert "packets 0 " not in on_host(node, "nft list counter ip other bridged")
+
+
+async def test_later_foreign_bridge_is_filtered_only_if_the_host_filtered_since_its_boot() -> None:
+    if not Path("/proc/sys/net/bridge").exists():
+        pytest.skip("br_netfilter is not loaded")
+
+    async with network_testbed() as node, asyncio.TaskGroup() as group:
+        await check(node)
+        await node.networks.shut_down()
+        (node.settings.state / "network/forwarding.json").unlink()
+        await node.restart_after_shutdown([])
+        on_host(node, "ip link add virbr0 type bridge")
+        await node.networks.forwarding.follow_bridges()
+        assert not is_filtered(node, "virbr0")
+
+        on_host(node, "sysctl net.bridge.bridge-nf-call-iptables=1")
+        await check(node)
+        await node.networks.shut_down()
+        await node.restart_after_shutdown([])
+        watcher = group.create_task(node.networks.host_watcher.run())
+        for bridge in ("cni0", "cni1"):
+            on_host(node, f"ip link add {bridge} type bridge")
+            await eventually(partial(is_filtered, node, bridge))
+        watcher.cancel()
 
 
 async def test_read_only_sysctl_is_reported_until_it_is_restored(monkeypatch: pytest.MonkeyPatch) -> None:

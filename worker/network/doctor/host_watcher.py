@@ -1,7 +1,7 @@
 """Follows the host's forwarding sysctls, uplinks, DNS servers and interface for overlay traffic, and reports what it cannot repair.
 
-It polls, because the kernel announces no change of the bridge sysctls. Only the uplinks are followed through announcements. No repair
-restarts a container or needs a manager. Choosing another address for the node is up to worker/membership.
+It polls, because the kernel announces no change of the bridge sysctls. Uplinks and new bridges are followed through announcements.
+No repair restarts a container or needs a manager. Choosing another address for the node is up to worker/membership.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from worker.network.doctor.foreign_firewalls import list_routed_networks
 from worker.network.doctor.host_dns import HostDnsFollower
 from worker.network.firewall.host_forwarding import HostForwarding
 from worker.network.kernel import links
+from worker.network.kernel.bridge_filtering import list_global_filters
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.route_monitor import RouteMonitor
 from worker.network.model.catalog import NetworkCatalog
@@ -37,6 +38,7 @@ from worker.network.wireguard.tunnel import WireGuardTunnel
 POLL_INTERVAL = 4.0  # seconds
 SYSCTL_FILE_POLL_INTERVAL = 30.0  # seconds; a file can make the node a router, which lifts the filter
 _MIN_UPLINK_CHECK_INTERVAL = 0.25  # seconds; every container start changes an interface
+_MIN_BRIDGE_CHECK_INTERVAL = 1.0  # seconds
 
 log = structlog.get_logger()
 
@@ -76,6 +78,7 @@ class HostNetworkWatcher:
         async with asyncio.TaskGroup() as group:
             if self.forwarding.filters_uplinks:
                 group.create_task(self._follow_uplinks(), name="uplinks")
+            group.create_task(self._follow_bridges(), name="foreign bridges")
             while True:
                 await sleep_aligned(POLL_INTERVAL)
                 await self.check()
@@ -88,6 +91,16 @@ class HostNetworkWatcher:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(SYSCTL_FILE_POLL_INTERVAL):
                         await monitor.wait()
+
+    async def _follow_bridges(self) -> None:
+        with closing(await self.threads.run(RouteMonitor, RouteMonitor.close)) as monitor:
+            while True:
+                try:
+                    await self.forwarding.follow_bridges()
+                except OSError as error:
+                    log.warning("failed to turn on br_netfilter for another program's bridge", error=str(error))
+                await asyncio.sleep(_MIN_BRIDGE_CHECK_INTERVAL)
+                await monitor.wait()
 
     async def check(self) -> None:
         await self._host_dns.check()
@@ -108,14 +121,18 @@ class HostNetworkWatcher:
     async def _restore_forwarding(self) -> str:
         """Return why a sysctl keeps the wrong value, or ""."""
         ipv6 = any(network.index and network.has_ipv6 for network in list_routed_networks(self.catalog))
-        changed = links.list_changed_sysctls()
+        changed = links.list_changed_sysctls() or list_global_filters()
         if not changed and not ipv6:  # the switch to a thread costs more than this check
             return ""
         try:
             await self.forwarding.claim(ipv6=ipv6)
-            return await self.threads.run(partial(_restore_sysctls, changed, ipv6=ipv6))
+            restored = await self.threads.run(partial(links.enable_ip_forwarding, ipv6=ipv6))
         except OSError as error:
-            return f"{error.filename}: {error.strerror}"
+            return f"{error.filename}: {error.strerror}" if error.filename else str(error)
+
+        if restored:
+            log.warning("restored sysctls that another process changed", sysctls=restored)
+        return ""
 
     async def _follow_underlay(self) -> str:
         """Adapt the overlay networks if the underlay has changed. Return what prevents that, with its remedy, or ""."""
@@ -162,22 +179,6 @@ class HostNetworkWatcher:
                     "run `shoal network doctor --repair`"
                 )
         return problem
-
-
-def _restore_sysctls(changed: list[str], *, ipv6: bool) -> str:
-    """Restore the forwarding sysctls, and describe one that is left to the administrator.
-
-    The bridge sysctls apply to all bridges. Kubernetes' services, Docker's `icc=false` and the firewalls of virtual machines need them.
-    """
-    problem = ""
-    shared = [name for name in changed if name in links.BRIDGE_SYSCTLS]
-    if shared and (bridge := links.find_foreign_bridge()):
-        problem = f"{shared[0].replace('/', '.')} is enabled, and the owner of bridge {bridge} may depend on that"
-        changed = [name for name in changed if name not in shared]
-
-    if restored := links.enable_ip_forwarding(ipv6=ipv6, names=changed):
-        log.warning("restored sysctls that another process changed", sysctls=restored)
-    return problem
 
 
 def _read_underlay(address: str) -> _Underlay:

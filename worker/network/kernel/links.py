@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import socket
-from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
@@ -23,12 +22,7 @@ _INTERNET_MTU = 1500
 _IPV6_FORWARDING = "net/ipv6/conf/all/forwarding"
 IP_FORWARDING_SYSCTLS = {4: "net/ipv4/ip_forward", 6: _IPV6_FORWARDING}
 _RA_DEFAULT_ROUTE_FLAGS = 0x10000 | 0x40000  # RTF_DEFAULT, RTF_ADDRCONF
-
-
-# Sysctls that the daemon's namespace needs to forward container traffic. Bridged packets must bypass the IP firewall. The bridge
-# sysctls exist only if br_netfilter is loaded.
-BRIDGE_SYSCTLS = {f"net/bridge/bridge-nf-call-{kind}": "0" for kind in ("iptables", "ip6tables", "arptables")}
-FORWARDING_SYSCTLS = {"net/ipv4/ip_forward": "1"} | BRIDGE_SYSCTLS
+FORWARDING_SYSCTLS = {"net/ipv4/ip_forward": "1"}  # that the daemon's namespace needs to forward container traffic
 
 
 def host_netns_path() -> Path:
@@ -36,12 +30,12 @@ def host_netns_path() -> Path:
     return Path(f"/proc/{os.getpid()}/ns/net")
 
 
-def list_changed_sysctls(names: Iterable[str] = FORWARDING_SYSCTLS) -> list[str]:
+def list_changed_sysctls() -> list[str]:
     """Return the names of the FORWARDING_SYSCTLS that have another value. This takes no kernel lock, so it needs no thread."""
     changed = []
-    for name in names:
+    for name, expected in FORWARDING_SYSCTLS.items():
         with suppress(FileNotFoundError):
-            if read_sysctl(name) != FORWARDING_SYSCTLS[name]:
+            if read_sysctl(name) != expected:
                 changed.append(name)
     return changed
 
@@ -56,20 +50,9 @@ def list_forwarded_versions() -> set[int]:
     return versions
 
 
-def find_foreign_bridge() -> str:
-    """Return the name of a bridge that has ports and is not Shoal's, or ""."""
-    with NetlinkSocket() as sock:
-        interfaces = [*rtnl.list_links(sock)]
-    masters = {link.master for link in interfaces}
-    for link in interfaces:
-        if link.kind == "bridge" and link.group != BRIDGE_GROUP and link.index in masters:
-            return link.name
-    return ""
-
-
-def enable_ip_forwarding(*, ipv6: bool, names: Iterable[str] = FORWARDING_SYSCTLS) -> list[str]:
+def enable_ip_forwarding(*, ipv6: bool) -> list[str]:
     """Set the forwarding sysctls, and return the names of those that had another value. Call `HostForwarding.claim` first."""
-    changed = list_changed_sysctls(names)
+    changed = list_changed_sysctls()
     for name in changed:
         set_sysctl(name, FORWARDING_SYSCTLS[name])
 
@@ -137,7 +120,7 @@ def ensure_bridge(spec: BridgeSpec) -> int:
                 ("interface", spec.name),
             )
         if not link:
-            sock.send(rtnl.new_bridge(spec.name, spec.mac, spec.mtu))
+            sock.send(rtnl.new_bridge(spec.name, spec.mac, spec.mtu, BRIDGE_GROUP))
             link = rtnl.get_link(sock, spec.name)
         assert link
         _set_bridge_sysctls(spec.name, ipv6=spec.has_ipv6)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import (
     IPv4Address,
     IPv4Interface,
@@ -95,14 +95,22 @@ def _pack_mac(address: str) -> bytes:
     return bytes.fromhex(address.replace(":", ""))
 
 
-def new_bridge(name: str, mac: str, mtu: int) -> NetlinkMessage:
+def new_bridge(name: str, mac: str, mtu: int, group: int) -> NetlinkMessage:
     body = (
         _ifinfo(flags=_UP, change=_UP)
         + string_attribute(_IFLA_IFNAME, name)
         + netlink_attribute(_IFLA_ADDRESS, _pack_mac(mac))
     )
-    body += u32_attribute(_IFLA_MTU, mtu) + nested_attribute(_IFLA_LINKINFO, string_attribute(1, "bridge"))
+    body += u32_attribute(_IFLA_MTU, mtu) + u32_attribute(_IFLA_GROUP, group)
+    body += nested_attribute(_IFLA_LINKINFO, string_attribute(1, "bridge"))
     return NetlinkMessage(_NEWLINK, body, CREATE | EXCL)
+
+
+def enable_bridge_options(index: int, options: Iterable[int]) -> NetlinkMessage:
+    """Turn on boolean IFLA_BR_* options of an existing bridge."""
+    data = nested_attribute(2, *(u8_attribute(option, 1) for option in options))
+    info = nested_attribute(_IFLA_LINKINFO, string_attribute(1, "bridge"), data)
+    return NetlinkMessage(_NEWLINK, _ifinfo(index) + info)
 
 
 def new_veth(
@@ -360,6 +368,12 @@ def routed_subnets(sock: NetlinkSocket) -> Iterator[Subnet]:
 
 def list_links(sock: NetlinkSocket) -> Iterator[NetworkLink]:
     return (_parse_link(payload) for payload in sock.dump(NetlinkMessage(_GETLINK, _ifinfo())))
+
+
+def list_bridges(sock: NetlinkSocket) -> list[NetworkLink]:
+    """Return the bridges. The kernel omits the other links, unless its bridge module is not loaded."""
+    request = NetlinkMessage(_GETLINK, _ifinfo() + nested_attribute(_IFLA_LINKINFO, string_attribute(1, "bridge")))
+    return [link for link in map(_parse_link, sock.dump(request)) if link.kind == "bridge"]
 
 
 def default_routes(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
