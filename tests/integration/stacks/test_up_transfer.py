@@ -2,6 +2,7 @@
 
 import json
 import os
+import pwd
 import shutil
 from collections.abc import Iterator
 from dataclasses import replace
@@ -19,6 +20,7 @@ pytestmark = pytest.mark.long
 
 IDLE = "command: sleep 9999, stop_signal: SIGKILL, deploy: {update_config: {monitor: 1ms, order: stop-first}}"
 LARGE = 500_000  # bytes
+MEMBER_UID = pwd.getpwnam("daemon").pw_uid  # in the group of the API's socket
 DOCKERFILE = """
 FROM busybox AS base
 RUN cat /proc/sys/kernel/random/uuid >/first
@@ -30,7 +32,7 @@ RUN --mount=source=version,target=/mounted cp /mounted /version
 
 @pytest.fixture(scope="module")
 def target() -> Iterator[Target]:
-    with lab(2, 0) as cluster_lab:
+    with lab(2, 0, "--group", "daemon") as cluster_lab:
         yield Target(cluster_lab.hosts, is_local=False)
 
 
@@ -134,7 +136,7 @@ def test_another_manager_takes_content_and_stages_from_the_registry(project: Pro
     assert project.exec("web", "cat /installed /version /site/page").split() == [installed, "22"]
 
 
-def test_only_root_reads_built_images_on_loopback(project: Project) -> None:
+def test_loopback_registry_serves_the_sockets_group_and_built_images_only_to_root(project: Project) -> None:
     project.write({"compose.yaml": f"services: {{web: {{{IDLE}, build: .}}}}", "Dockerfile": "FROM busybox\nCOPY . /"})
     up(project)
     project.shoal("tag", "busybox", "localhost:5000/public")
@@ -147,7 +149,12 @@ def test_only_root_reads_built_images_on_loopback(project: Project) -> None:
     built = f"{project.name}-web"
     layer = json.loads(curl(0, f"{built}/manifests/latest"))["layers"][-1]["digest"]
     for path in ("manifests/latest", f"blobs/{layer}"):
-        assert "connect as root" in curl(1000, f"{built}/{path}")
+        assert "connect as root" in curl(MEMBER_UID, f"{built}/{path}")
     for source in ("", built):
-        assert "202 Accepted" in curl(1000, f"public/blobs/uploads/?mount={layer}&from={source}", "-iXPOST")
-    assert "layers" in json.loads(curl(1000, "public/manifests/latest"))
+        assert "202 Accepted" in curl(MEMBER_UID, f"public/blobs/uploads/?mount={layer}&from={source}", "-iXPOST")
+    assert "layers" in json.loads(curl(MEMBER_UID, "public/manifests/latest"))
+
+    for uid in (pwd.getpwnam("nobody").pw_uid, 54321):
+        assert "200 OK" in curl(uid, "", "-i")
+        for request in (("_catalog",), ("public/manifests/latest",), ("public/blobs/uploads/", "-XPOST")):
+            assert "only root and the group daemon" in curl(uid, *request)

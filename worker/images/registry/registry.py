@@ -21,7 +21,7 @@ from worker.images.registry.blobs import RegistryBlobEndpoints
 from worker.images.registry.cache_evictor import CacheEvictor
 from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.listings import RegistryListingEndpoints
-from worker.images.registry.local_accounts import restrict_builds_to_root
+from worker.images.registry.local_accounts import restrict_local_accounts
 from worker.images.registry.loopback import is_port_assigned
 from worker.images.registry.manifests import RegistryManifestEndpoints
 from worker.images.registry.metadata import RegistryMetadataClient
@@ -101,7 +101,7 @@ class ClusterRegistryServer:
         """
         async with asyncio.TaskGroup() as group:
             group.create_task(self.run_background_tasks(), name="registry maintenance")
-            checks = [restrict_builds_to_root(self.metadata.has_builds)]
+            checks = [restrict_local_accounts(self._settings.group, self.metadata.has_builds)]
             server = serve_registry(
                 self.routes(), self._settings, notes, users, sockets, self._is_port_assigned, checks
             )

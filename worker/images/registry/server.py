@@ -1,8 +1,9 @@
 """Runs the HTTP server of the cluster registry on this node.
 
-On loopback it requires no authentication, as Docker clients expect of localhost, but rejects requests from web pages and for
-project files. Other addresses require TLS and credentials. If an address is in use, binding is retried in the background. The
-daemon's own requests arrive on a UNIX socket that only root can open, and name the user for whom they are made.
+On loopback it requires no authentication, as Docker clients expect of localhost, but rejects requests from web pages, from
+unprivileged accounts (local_accounts.py) and for project files. Other addresses require TLS and credentials. If an address is in use,
+binding is retried in the background. The daemon's own requests arrive on a UNIX socket that only root can open, and name the user for
+whom they are made.
 """
 
 from __future__ import annotations
