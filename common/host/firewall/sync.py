@@ -35,8 +35,15 @@ from common.host.firewall.nftables import (
     plan_nftables,
     read_base_chains,
 )
-from common.host.firewall.ufw import holding_ufw_lock, list_missing_ufw_rules, plan_ufw, translate_ufw_rules
+from common.host.firewall.ufw import (
+    has_unloaded_ufw_rules,
+    holding_ufw_lock,
+    list_missing_ufw_rules,
+    plan_ufw,
+    translate_ufw_rules,
+)
 from common.host.firewall.withheld import (
+    WithheldRule,
     describe_withheld_changes,
     follow_ufw_changes,
     update_withheld_ports,
@@ -149,7 +156,7 @@ def refresh(
         return _apply(_with_daemon_facts(_with_ports(config, ports), daemon, known_ports))
 
 
-def list_withheld_changes() -> list[str]:
+def list_withheld_changes() -> list[WithheldRule]:
     """Describe the rules that are not in effect until the administrator runs the setup."""
     with _locked():
         config = load_config()
@@ -179,6 +186,9 @@ def _adopt(config: FirewallConfig) -> FirewallConfig:
 def _adopt_rate_limits(config: FirewallConfig) -> FirewallConfig:
     """Withhold the existing `ufw limit` rules, which would throttle a site or a database that has never been subject to them."""
     tables = _read_firewalls().tables
+    if has_unloaded_ufw_rules(tables):
+        return config
+
     desired = {table.tool: translate_ufw_rules(config, table, tables) for table in tables}
     return replace(config, has_seen_rate_limits=True, withheld=withhold_rate_limits(config.withheld, desired))
 

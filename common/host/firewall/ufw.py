@@ -26,6 +26,8 @@ _PORT_RULE = re.compile(r"^ufw \w+ (?:log\S* )?(\d+(?:/\w+)?)(?: comment '(.*)')
 _DENY_TARGETS = ("DROP", "REJECT")
 _ALLOW_TARGETS = ("ACCEPT", "ufw-user-limit-accept", "ufw6-user-limit-accept")
 _RATE_LIMIT_TARGETS = ("ufw-user-limit", "ufw6-user-limit")  # `ufw limit` adds such a rule before its allow rule
+SETTINGS_FILE = "/etc/ufw/ufw.conf"
+_ENABLED_SETTING = re.compile(r"^ENABLED=\W?yes", re.MULTILINE | re.IGNORECASE)
 _LOCK_FILE = "/run/ufw.lock"  # every ufw command holds it
 _LOCK_TIMEOUT = 60  # seconds
 _LOCK_POLL_INTERVAL = 0.1  # seconds
@@ -57,6 +59,17 @@ def _try_lock(descriptor: int) -> bool:
     except BlockingIOError:
         return False
     return True
+
+
+def has_unloaded_ufw_rules(tables: Sequence[FilterTable]) -> bool:
+    """Return whether ufw is enabled, but its rules are not in the kernel, as during a boot or after a flush."""
+    if any(table.has_loaded_ufw_rules for table in tables):
+        return False
+    try:
+        with open(SETTINGS_FILE, errors="replace") as settings:
+            return _ENABLED_SETTING.search(settings.read()) is not None
+    except FileNotFoundError:
+        return False
 
 
 def plan_ufw(config: FirewallConfig, tables: Sequence[FilterTable]) -> Iterator[str]:

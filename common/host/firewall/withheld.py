@@ -15,12 +15,27 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
+from common.host.firewall.allow_lists import PortRange, parse_port_ranges
 from common.host.firewall.config import FirewallConfig, WithheldChanges
 from common.host.firewall.iptables_listing import parse_rule
 
 _UFW_ACTIONS = {"DROP": "deny", "REJECT": "reject"}
 _UFW_CONDITIONS = (("i", "on"), ("s", "from"), ("ctorigdst", "to"), ("ctorigdstport", "port"), ("p", "proto"))
+
+
+class WithheldRule(NamedTuple):
+    """Describes a rule that is not in effect. `limited_ports` are those of a rate limit."""
+
+    text: str
+    limited_ports: tuple[PortRange, ...] = ()
+
+    def is_relevant(self, published: Sequence[PortRange]) -> bool:
+        """Most rate limits are for sshd, which ufw protects as ever. They matter only while their port is published."""
+        if not self.limited_ports:
+            return True
+        return any(limited.overlaps(port) for limited in self.limited_ports for port in published)
 
 
 def update_withheld_ports(
@@ -60,28 +75,36 @@ def _is_rate_limit(translated: str) -> bool:
     return "-m recent" in translated
 
 
-def describe_withheld_changes(config: FirewallConfig, setup_commands: Sequence[str]) -> list[str]:
+def describe_withheld_changes(config: FirewallConfig, setup_commands: Sequence[str]) -> list[WithheldRule]:
     """Describe each rule that is not in effect. `setup_commands` are those that the setup would run."""
     if not setup_commands:
         return []
     opening = "\n".join(command for command in setup_commands if "--ctorig" not in command)
     closed = [port for port in config.withheld_ports if re.search(rf"[ =]{port.partition('/')[0]}[ /]", opening)]
-    descriptions = [f"Shoal's rule that opens port {port} is not in effect" for port in closed]
+    descriptions = [WithheldRule(f"Shoal's rule that opens port {port} is not in effect") for port in closed]
     if config.withheld:
-        descriptions += (f"{rule} is not in effect" for rule in config.withheld.rules)
+        descriptions += (WithheldRule(f"{rule} is not in effect") for rule in config.withheld.rules)
         descriptions += _describe_ufw_differences(config.withheld)
     return list(dict.fromkeys(descriptions))
 
 
-def _describe_ufw_differences(withheld: WithheldChanges) -> Iterator[str]:
+def _describe_ufw_differences(withheld: WithheldChanges) -> Iterator[WithheldRule]:
     for tool, seen in withheld.seen_ufw_rules.items():
         enforced = withheld.enforced_ufw_rules[tool]
         for rule in seen:
             if rule not in enforced:
-                yield f"ufw's rule `{_describe_ufw_rule(rule)}` is not in effect for published ports"
+                text = f"ufw's rule `{_describe_ufw_rule(rule)}` is not in effect for published ports"
+                yield WithheldRule(text, _list_limited_ports(rule))
         for rule in enforced:
             if rule not in seen:
-                yield f"ufw's former rule `{_describe_ufw_rule(rule)}` still applies to published ports"
+                yield WithheldRule(f"ufw's former rule `{_describe_ufw_rule(rule)}` still applies to published ports")
+
+
+def _list_limited_ports(translated: str) -> tuple[PortRange, ...]:
+    if not _is_rate_limit(translated):
+        return ()
+    options = parse_rule(translated).options
+    return tuple(parse_port_ranges(options.get("p", ""), options.get("ctorigdstport", "")))
 
 
 def _describe_ufw_rule(translated: str) -> str:

@@ -195,7 +195,7 @@ class LocalNetworkManager:
             ],
         )
         self.firewall_watcher = HostFirewallWatcher(
-            settings, self._catalog, self._firewall, self.forwarding, self.doctor, self._threads
+            settings, self._catalog, self._firewall, self._ports, self.forwarding, self.doctor, self._threads
         )
         self.host_watcher = HostNetworkWatcher(
             self._catalog,

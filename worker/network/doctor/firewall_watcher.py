@@ -16,11 +16,13 @@ import structlog
 from msgspec.structs import replace
 
 from common.host.firewall import sync
+from common.host.firewall.allow_lists import PortRange
 from common.host.firewall.config import SETUP_COMMAND, load_config
 from common.host.firewall.firewalld import select_bridge_patterns
 from common.host.firewall.iptables import CHAIN_PREFIX
 from common.host.firewall.nft_listing import NftChain
 from common.host.firewall.ufw import UFW_RULE_CHAINS
+from common.host.firewall.withheld import WithheldRule
 from common.model import NodeDescription
 from common.protocol.checkup import WARNING, DoctorFinding
 from common.protocol.users_api import ApiListenerConfig
@@ -29,6 +31,7 @@ from worker.network.doctor.doctor import SCAN_PERIOD, NetworkDoctor
 from worker.network.doctor.foreign_firewalls import HostRuleset, list_routed_networks, read_host_ruleset
 from worker.network.firewall.firewall import Firewall
 from worker.network.firewall.host_forwarding import HostForwarding
+from worker.network.firewall.ports import HostPortReservations
 from worker.network.kernel.links import enable_ip_forwarding
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.nft_monitor import RulesetMonitor
@@ -61,6 +64,7 @@ class HostFirewallWatcher:
         settings: DaemonSettings,
         catalog: NetworkCatalog,
         firewall: Firewall,
+        ports: HostPortReservations,
         forwarding: HostForwarding,
         doctor: NetworkDoctor,
         threads: NetnsThreadPool,
@@ -68,6 +72,7 @@ class HostFirewallWatcher:
         self._settings = settings
         self._catalog = catalog
         self._firewall = firewall
+        self._ports = ports
         self._forwarding = forwarding
         self._doctor = doctor
         self._threads = threads
@@ -78,7 +83,7 @@ class HostFirewallWatcher:
         self._api_config: ApiListenerConfig | None = None
         self._health_port: str | None = None
         self._opens_health_port = False
-        self._withheld_changes: list[str] = []
+        self._withheld_changes: list[WithheldRule] = []
         self._changed = asyncio.Event()
 
     def set_api_port(self, port: int) -> None:
@@ -105,7 +110,9 @@ class HostFirewallWatcher:
 
     def list_findings(self) -> list[DoctorFinding]:
         step = f"an upgrade opens and closes no port: to enforce the rule, run `{SETUP_COMMAND}` on that node"
-        return [DoctorFinding(level=WARNING, topic="firewall", text=text, next=step) for text in self._withheld_changes]
+        published = [PortRange(protocol, port, port) for protocol, port in self._ports.list_reserved()]
+        relevant = (rule for rule in self._withheld_changes if rule.is_relevant(published))
+        return [DoctorFinding(level=WARNING, topic="firewall", text=rule.text, next=step) for rule in relevant]
 
     def describe(self, node: NodeDescription) -> NodeDescription:
         return replace(node, blocking_firewall_chain=self._blocking_chain)

@@ -141,6 +141,10 @@ class HostPortReservations:
             return False
         return True
 
+    def list_reserved(self) -> set[tuple[str, int]]:
+        """Return the protocol and number of each published port."""
+        return {(protocol, port) for protocol, _, port in self._reservations}
+
     def is_used_externally(self, protocol: str, port: int) -> bool:
         """Return whether a process other than Shoal has bound the port on any address."""
         if any((proto, number) == (protocol, port) for proto, _, number in self._reservations):

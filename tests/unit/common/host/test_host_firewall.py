@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.host.firewall import config, sync, ufw
+from common.host.firewall.allow_lists import parse_port
 from common.host.firewall.iptables import plan_iptables
 from common.host.firewall.iptables_listing import FilterTable
 from common.host.firewall.withheld import follow_ufw_changes
@@ -42,6 +43,10 @@ def rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 def refresh() -> str:
     return "\n".join(sync.refresh([]))
+
+
+def list_withheld() -> list[str]:
+    return [rule.text for rule in sync.list_withheld_changes()]
 
 
 def test_port_stays_restricted_while_its_allow_list_is_empty(rules: list[str]) -> None:
@@ -79,17 +84,21 @@ def list_limit_rules(port: int) -> list[str]:
     return [f"{match} -m conntrack --ctstate NEW {exceeds} -j ufw-user-limit", f"{match} -j ufw-user-limit-accept"]
 
 
-def test_upgrade_withholds_only_the_existing_rate_limits_until_the_setup_runs(rules: list[str]) -> None:
-    rules += [*list_limit_rules(5432), "-p tcp -m tcp --dport 443 -j DROP"]
+def write_config_of_0_8_0() -> None:
     sync.enable([])
     stored = json.loads(config.CONFIG_FILE.read_text())
     del stored["has_seen_rate_limits"]
     config.CONFIG_FILE.write_text(json.dumps(stored))
 
+
+def test_upgrade_withholds_only_the_existing_rate_limits_until_the_setup_runs(rules: list[str]) -> None:
+    rules += [*list_limit_rules(5432), "-p tcp -m tcp --dport 443 -j DROP"]
+    write_config_of_0_8_0()
+
     commands = refresh()
     assert CLOSE_PUBLISHED_443 in commands
     assert "--ctorigdstport 5432" not in commands
-    assert sync.list_withheld_changes() == ["ufw's rule `limit 5432/tcp` is not in effect for published ports"]
+    assert list_withheld() == ["ufw's rule `limit 5432/tcp` is not in effect for published ports"]
 
     rules += list_limit_rules(2222)
     commands = refresh()
@@ -98,7 +107,33 @@ def test_upgrade_withholds_only_the_existing_rate_limits_until_the_setup_runs(ru
 
     sync.enable([])
     assert "--ctorigdstport 5432 -m recent --update" in refresh()
-    assert sync.list_withheld_changes() == []
+    assert list_withheld() == []
+
+
+@pytest.mark.parametrize(("setting", "is_enforced"), [("ENABLED=yes", False), ("ENABLED=no", True)])
+def test_rate_limit_that_ufw_loads_after_the_upgrade_is_new_only_if_ufw_was_disabled(
+    rules: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str, is_enforced: bool
+) -> None:
+    settings = tmp_path / "ufw.conf"
+    settings.write_text(f"# Set to yes to start on boot\n{setting}\n")
+    monkeypatch.setattr(ufw, "SETTINGS_FILE", str(settings))
+    write_config_of_0_8_0()
+    with monkeypatch.context() as unloaded:
+        unloaded.setattr(sync, "query_if_available", lambda command: "-P INPUT ACCEPT\n-P FORWARD ACCEPT\n")
+        refresh()
+
+    rules += list_limit_rules(5432)
+    assert ("--ctorigdstport 5432" in refresh()) == is_enforced
+
+
+def test_withheld_rate_limit_is_relevant_only_while_its_port_is_published(rules: list[str]) -> None:
+    rules += list_limit_rules(22)
+    write_config_of_0_8_0()
+    refresh()
+
+    [limit] = sync.list_withheld_changes()
+    assert not limit.is_relevant([parse_port("8080/tcp"), parse_port("22/udp")])
+    assert limit.is_relevant([parse_port("22/tcp")])
 
 
 def test_trusted_address_restricts_no_port(rules: list[str]) -> None:
@@ -183,7 +218,7 @@ def test_upgrade_with_another_root_enforces_only_later_ufw_rules(rules: list[str
     write_config_of_0_7_0([])
     rules.append(DENY_5432)
     assert "5432" not in refresh_other_root([], [])
-    assert "ufw's rule `deny 5432/tcp` is not in effect for published ports" in sync.list_withheld_changes()
+    assert "ufw's rule `deny 5432/tcp` is not in effect for published ports" in list_withheld()
 
     rules.append(DENY_5432.replace("5432", "6379"))
     commands = refresh_other_root([], [])
@@ -192,7 +227,7 @@ def test_upgrade_with_another_root_enforces_only_later_ufw_rules(rules: list[str
 
     sync.enable([])
     assert "5432" in refresh_other_root([], [])
-    assert sync.list_withheld_changes() == []
+    assert list_withheld() == []
 
 
 def test_upgrade_with_another_root_restores_only_outbound_connections_if_a_reboot_had_closed_all(
@@ -202,7 +237,7 @@ def test_upgrade_with_another_root_restores_only_outbound_connections_if_a_reboo
     commands = refresh_other_root([], [])
     assert "--src-group 0x5348 -j ACCEPT" in commands
     assert INBOUND_FORWARDING not in commands
-    assert "published ports in chain FORWARD of iptables" in sync.list_withheld_changes()[0]
+    assert "published ports in chain FORWARD of iptables" in list_withheld()[0]
     assert INBOUND_FORWARDING in "\n".join(sync.plan_enable([]).commands)
 
 
@@ -229,7 +264,7 @@ def test_health_port_needs_consent_and_no_allow_list(rules: list[str], restricte
 
     write_config_of_0_7_0(restricted_ports)
     assert not is_opened(has_consent=False)
-    assert sync.list_withheld_changes() == ["Shoal's rule that opens port 443/tcp is not in effect"]
+    assert list_withheld() == ["Shoal's rule that opens port 443/tcp is not in effect"]
     assert is_opened(has_consent=True)
     rules.append(ALLOW_LIST)
     assert not is_opened(has_consent=True)
