@@ -6,6 +6,8 @@ import ipaddress
 import re
 import ssl
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -102,6 +104,22 @@ def ssl_context_for(endpoint: RegistryEndpoint, certs_root: Path) -> ssl.SSLCont
     directory = _certificate_dir(endpoint, certs_root)
     if not directory.is_dir():
         return tls_trust.system_tls_client_context() if endpoint.verify else False
+    return _load_ssl_context(directory, _list_file_versions(directory), verify=endpoint.verify)
+
+
+def _list_file_versions(directory: Path) -> tuple[object, ...]:
+    """Return a value that changes whenever a file in the directory, or the target of a link, does."""
+    versions = []
+    for file in sorted(directory.glob("*")):
+        with suppress(OSError):  # loading reports a file that matters
+            status = file.stat()
+            versions.append((file.name, status.st_ino, status.st_size, status.st_ctime_ns))
+    return tuple(versions)
+
+
+@lru_cache(maxsize=16)
+def _load_ssl_context(directory: Path, _file_versions: tuple[object, ...], *, verify: bool) -> ssl.SSLContext:
+    """The result is cached, because loading the system's CAs is slow, and only requests with one context share connections."""
     context = tls_trust.create_tls_client_context()
     try:
         for file in sorted(directory.glob("*.crt")):
@@ -115,7 +133,7 @@ def ssl_context_for(endpoint: RegistryEndpoint, certs_root: Path) -> ssl.SSLCont
             context.load_cert_chain(file, key)
     except (ssl.SSLError, OSError) as error:
         raise InvalidArgument(f"failed to load certificates from {directory}: {error}") from None
-    if not endpoint.verify:
+    if not verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
 

@@ -9,6 +9,7 @@ import pytest
 from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
 from common.settings import DaemonSettings
 from common.text.image_reference import parse_reference
+from tests.harness.certificates import self_signed_with_openssl
 from worker.host.registry_errors import RegistryError, pull_error, translate_registry_error
 from worker.images.distribution.credentials import ANONYMOUS, credentials_from_headers
 from worker.images.distribution.endpoints import (
@@ -58,6 +59,24 @@ def test_client_certificate_without_key_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "reg:5000" / "client.cert").write_text("")
     with pytest.raises(InvalidArgument, match=r"missing key client\.key for client certificate .*client\.cert"):
         ssl_context_for(RegistryEndpoint("https://reg:5000", verify=True), tmp_path)
+
+
+def test_tls_context_is_reused_until_a_certificate_changes(tmp_path: Path) -> None:
+    directory = tmp_path / "reg:5000"
+    directory.mkdir()
+    endpoint = RegistryEndpoint("https://reg:5000", verify=True)
+    ca, _ = self_signed_with_openssl(tmp_path, "reg", "DNS:reg")
+    empty = ssl_context_for(endpoint, tmp_path)
+
+    (directory / "ca.crt").symlink_to(ca)
+    context = ssl_context_for(endpoint, tmp_path)
+    assert context is not empty
+    assert ssl_context_for(endpoint, tmp_path) is context
+    assert ssl_context_for(endpoint._replace(verify=False), tmp_path) is not context
+
+    ca.write_text("not a certificate")
+    with pytest.raises(InvalidArgument, match="failed to load certificates"):
+        ssl_context_for(endpoint, tmp_path)
 
 
 def test_registry_address_is_normalized_to_host() -> None:
