@@ -22,7 +22,7 @@ from common.errors import InvalidArgument, ShoalError
 from worker.images import containerpath
 from worker.images.frames import SparseFrameEncoder, decode_sparse_frames
 from worker.images.rootview import open_container_root
-from worker.images.tar.compression import decompress, read_chunks, read_magic
+from worker.images.tar.compression import decompress, import_codecs, read_chunks, read_magic
 from worker.images.tar.extractor import TarExtractOptions
 from worker.images.tar.packer import TarPacker, assemble_tar_stream
 from worker.images.tar.tarread import TarByteReader
@@ -56,6 +56,8 @@ def _put_archive(job: PutArchiveJob) -> Any:
     options = TarExtractOptions(
         whiteouts=False, owner=_owner(job), keep_kind=job["keep_kind"], keep_links=job["keep_links"]
     )
+    if job.get("users"):
+        import_codecs()  # in the user namespace, this process may not be allowed to read them
     root = open_container_root(job)
     chunks = decode_sparse_frames(sys.stdin.buffer.read) if job.get("frames") else read_chunks(_STDIN)
     containerpath.put_archive(root, job["path"], TarByteReader(decompress(read_magic(chunks), chunks)), options)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import os
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any, Protocol
 
 from common.errors import InvalidArgument
@@ -76,6 +77,13 @@ _CODECS: dict[str, tuple[bytes, Callable[[io.RawIOBase], _Decoder]]] = {
     "xz": (b"\xfd7zXZ\0", _open_xz),
 }
 _ZSTD_SKIPPABLE_MAGIC = b"\x2a\x4d\x18"  # bytes 1-3 of a zstd skippable frame, which parallel compressors write first
+
+
+def import_codecs() -> None:
+    """Import every codec now, for a process that is about to lose its permission to read them."""
+    for _, open_decoder in _CODECS.values():
+        with suppress(ImportError):  # Python can be built without bz2 and lzma
+            open_decoder(_ChunkReader(b"", iter(())))
 
 
 def read_chunks(file: int) -> Iterator[bytes]:

@@ -3,6 +3,8 @@
 import bz2
 import gzip
 import lzma
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -31,6 +33,20 @@ def test_round_trip(name: str) -> None:
     assert detect_compression(compressed) == name
     assert unpack(compressed) == PLAIN
     assert unpack(compressed + compressed) == PLAIN + PLAIN
+
+
+def test_imported_codecs_need_no_further_import() -> None:
+    script = """if True:
+        import sys
+        from worker.images.tar import compression
+        compression.import_codecs()
+        sys.meta_path.clear()
+        for text in sys.argv[1:]:
+            print(b"".join(compression.decompress(bytes.fromhex(text), iter(()))).decode())
+    """
+    archives = [compress(name.encode()).hex() for name, compress in COMPRESSORS.items()]
+    output = subprocess.check_output([sys.executable, "-c", script, *archives], text=True)
+    assert output.split() == [*COMPRESSORS]
 
 
 def test_zstd_frames_without_data_are_skipped() -> None:
