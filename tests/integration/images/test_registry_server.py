@@ -3,6 +3,7 @@
 import hashlib
 import json
 import os
+import pwd
 import random
 import subprocess
 import sys
@@ -27,7 +28,7 @@ EXTERNAL_PORT = 5443
 
 @pytest.fixture(scope="module")
 def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    """Run a daemon with an open registry on loopback and an authenticated one on its external address."""
+    """Run a daemon with the registry on loopback, and with authentication on its external address."""
     directory = tmp_path_factory.mktemp("registry")
     ca = CertificateAuthority(directory / "ca")
     with daemon(start=False) as node:
@@ -39,6 +40,7 @@ def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
             *("--registry-users", str(directory / "users")),
             *("--registry-caches", f"hub=http://{UPSTREAM}"),
             *("--registry-certs", str(directory / "certs")),
+            *("--group", "daemon"),
         )
         trusted = directory / "certs" / f"{node.address}:{EXTERNAL_PORT}"
         trusted.mkdir(parents=True)
@@ -342,3 +344,19 @@ def _is_fully_cached(shoald: Daemon, repository: str) -> bool:
     usage = json.loads(shoald.curl("/shoal/v1/registry/usage"))
     (node,) = usage["nodes"]
     return repository in {r["name"] for r in usage["repositories"]} and int(node["blobs"]) == int(usage["blobs"])
+
+
+def test_loopback_serves_only_root_and_the_group_of_the_socket(shoald: Daemon) -> None:
+    def request(uid: int, method: str, path: str) -> str:
+        curl = ("curl", "-si", "--noproxy", "*", "-X", method, f"http://{HOST}/v2/{path}")
+        return run(*shoald.inside("setpriv", f"--reuid={uid}", *curl))
+
+    for uid in (0, pwd.getpwnam("daemon").pw_uid):
+        assert "200 OK" in request(uid, "GET", "_catalog")
+        assert "202 Accepted" in request(uid, "POST", "accounts/blobs/uploads/")
+
+    unknown_uid = 54321
+    for uid in (pwd.getpwnam("nobody").pw_uid, unknown_uid):
+        assert "200 OK" in request(uid, "GET", "")
+        for method, path in (("GET", "_catalog"), ("GET", "accounts/tags/list"), ("POST", "accounts/blobs/uploads/")):
+            assert "only root and the group daemon" in request(uid, method, path)

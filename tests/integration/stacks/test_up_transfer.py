@@ -136,7 +136,7 @@ def test_another_manager_takes_content_and_stages_from_the_registry(project: Pro
     assert project.exec("web", "cat /installed /version /site/page").split() == [installed, "22"]
 
 
-def test_loopback_registry_serves_the_sockets_group_and_built_images_only_to_root(project: Project) -> None:
+def test_only_root_reads_built_images_on_loopback(project: Project) -> None:
     project.write({"compose.yaml": f"services: {{web: {{{IDLE}, build: .}}}}", "Dockerfile": "FROM busybox\nCOPY . /"})
     up(project)
     project.shoal("tag", "busybox", "localhost:5000/public")
@@ -153,8 +153,3 @@ def test_loopback_registry_serves_the_sockets_group_and_built_images_only_to_roo
     for source in ("", built):
         assert "202 Accepted" in curl(MEMBER_UID, f"public/blobs/uploads/?mount={layer}&from={source}", "-iXPOST")
     assert "layers" in json.loads(curl(MEMBER_UID, "public/manifests/latest"))
-
-    for uid in (pwd.getpwnam("nobody").pw_uid, 54321):
-        assert "200 OK" in curl(uid, "", "-i")
-        for request in (("_catalog",), ("public/manifests/latest",), ("public/blobs/uploads/", "-XPOST")):
-            assert "only root and the group daemon" in curl(uid, *request)
