@@ -58,10 +58,7 @@ async def _find_client_uid(request: web.Request) -> int | None:
     server = request.get_extra_info("sockname")
     if not (client and server):
         return None
-    try:
-        return await asyncio.to_thread(find_connection_owner, TcpEnds(*client[:2], *server[:2]))
-    except OSError:  # the kernel lacks sock_diag
-        return None
+    return await asyncio.to_thread(find_connection_owner, TcpEnds(*client[:2], *server[:2]))
 
 
 def _is_member(uid: int, group: str) -> bool:

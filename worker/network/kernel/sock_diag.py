@@ -5,7 +5,9 @@ from __future__ import annotations
 import errno
 import socket
 import struct
+import sys
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -61,6 +63,35 @@ def abort_unresponsive_connections(address: str, port: int, uid: int) -> None:
 
 def find_connection_owner(ends: TcpEnds) -> int | None:
     """Return the UID of the established local socket that is the source of `ends`, if there is one."""
+    with suppress(OSError):
+        if (owner := _query_connection_owner(ends)) is not None:
+            return owner
+    return _read_connection_owner(ends)  # a kernel without sock_diag fails, or lists nothing
+
+
+def _read_connection_owner(ends: TcpEnds) -> int | None:
+    """Search the tables in /proc, which is slow on a host with many connections."""
+    for family, name in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
+        with suppress(FileNotFoundError), open(f"/proc/thread-self/net/{name}") as table:
+            next(table)  # the header
+            for line in table:
+                _, local, remote, state, _, _, _, owner, *_ = line.split()
+                if int(state, 16) != _ESTABLISHED:  # a closed socket can appear to be root's
+                    continue
+                if TcpEnds(*_parse_proc_address(family, local), *_parse_proc_address(family, remote)) == ends:
+                    return int(owner)
+    return None
+
+
+def _parse_proc_address(family: int, text: str) -> tuple[str, int]:
+    """Parse ADDRESS:PORT in hexadecimal. The address consists of 32-bit words in the host's byte order."""
+    address, port = text.split(":")
+    words = (int(address[start : start + 8], 16) for start in range(0, len(address), 8))
+    packed = b"".join(word.to_bytes(4, sys.byteorder) for word in words)
+    return _format_address(family, packed), int(port, 16)
+
+
+def _query_connection_owner(ends: TcpEnds) -> int | None:
     with NetlinkSocket(NETLINK_SOCK_DIAG) as sock:
         for family in (socket.AF_INET, socket.AF_INET6):
             _, source_port, _, destination_port = ends
