@@ -26,7 +26,7 @@ from worker.images.tar.compression import decompress, import_codecs, read_chunks
 from worker.images.tar.extractor import TarExtractOptions
 from worker.images.tar.packer import TarPacker, assemble_tar_stream
 from worker.images.tar.tarread import TarByteReader
-from worker.runtime.child_job import accept_job
+from worker.runtime.child_job import accept_job, clear_umask
 
 if TYPE_CHECKING:
     from worker.images.job_types import (
@@ -164,7 +164,7 @@ def _run_and_report(job: FileJob | StreamingFileJob) -> int:
 
 def main() -> int:
     job = accept_job()
-    os.umask(0)
+    clear_umask()
     try:
         return _run_and_report(job)
     except BrokenPipeError:

@@ -20,3 +20,9 @@ def accept_job() -> Any:
         sys.exit(1)  # the daemon died before the death signal was set
     mark_expendable()
     return job
+
+
+def clear_umask() -> None:
+    """Let this process create files with exactly the modes that it passes."""
+    sys.dont_write_bytecode = True  # a later import would create a __pycache__ in which any user can plant code
+    os.umask(0)

@@ -35,7 +35,7 @@ from worker.images.tar.extractor import TarExtractOptions, TarExtractor
 from worker.images.tar.packer import TarPacker, assemble_tar_stream
 from worker.images.tar.tarformat import HARD_LINK, TarEntry
 from worker.images.tar.tarread import TarByteReader, read_tar_entries
-from worker.runtime.child_job import accept_job
+from worker.runtime.child_job import accept_job, clear_umask
 
 _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
@@ -157,7 +157,7 @@ def _run_job(job: BuildFileJob, stdin: BinaryIO) -> dict[str, Any]:
 
 def main() -> int:
     accept_job()
-    os.umask(0)
+    clear_umask()
     stdin = sys.stdin.buffer
     while line := stdin.readline():
         os.write(1, json.dumps(_run_job(json.loads(line), stdin)).encode() + b"\n")

@@ -23,7 +23,7 @@ from common.errors import ShoalError
 from common.fs.durable import write_file_atomically
 from common.host.user_namespace import is_in_user_namespace
 from worker.images.child import error_response
-from worker.runtime.child_job import accept_job
+from worker.runtime.child_job import accept_job, clear_umask
 from worker.runtime.syscalls import syncfs
 from worker.storage.replication.applier import ReplicationStepApplier
 from worker.storage.replication.index import open_volume_index
@@ -175,7 +175,7 @@ def _respond(response: dict[str, Any]) -> None:
 
 def main() -> int:
     job = accept_job()
-    os.umask(0)
+    clear_umask()
     try:
         _run_job(job)
         while line := sys.stdin.readline():
