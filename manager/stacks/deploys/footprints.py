@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name, display_service_name
-from common.model import ContainerSpec, Deployment, ServiceSpec, StackVariables
+from common.model import ContainerSpec, Deployment, PinnedImage, ServiceSpec, StackVariables
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
 from common.model.variables import ServiceFootprint
 from common.notation.backups import BACKUP_LABEL
@@ -49,15 +49,31 @@ def find_deployed_footprints(view: StoreView, prepared: PreparedDeployment) -> D
 
     record = find_variables_record(view, prepared.name)
     removed = _without_outdated(view, prepared.name, record.footprints if record else {})
-    removed |= _find_in_revision(view, prepared.name, prepared.services.keys() - current.keys())
+    for key, footprint in _find_in_revision(view, prepared.name, prepared.services.keys() - current.keys()).items():
+        recorded = removed.get(key, ServiceFootprint())
+        removed[key] = replace(footprint, pinned_image=recorded.pinned_image)
     return DeployedFootprints(current, {key: each for key, each in removed.items() if key not in current})
 
 
 def _without_outdated(view: StoreView, name: str, footprints: Footprints) -> Footprints:
     """Drop the records of services that a deploy has removed, because they ran again after their record was written."""
     stack = find_stack(view, name)
-    outdated = {each.name for each in stack.removed_services} if stack else set()
-    return {key: each for key, each in footprints.items() if cluster_service_name(name, key) not in outdated}
+    if stack is None:
+        return dict(footprints)
+
+    outdated = {each.name for each in stack.removed_services}
+    return {
+        key: _without_replaced_image(each, stack.current_revision.images.get(key))
+        for key, each in footprints.items()
+        if cluster_service_name(name, key) not in outdated
+    }
+
+
+def _without_replaced_image(footprint: ServiceFootprint, deployed: PinnedImage | None) -> ServiceFootprint:
+    """Forget the recorded image if a deploy has used another one, because returning to it could be a downgrade."""
+    if deployed is None or footprint.pinned_image.endswith(f"@{deployed.digest}"):
+        return footprint
+    return replace(footprint, pinned_image="")
 
 
 def _find_in_revision(view: StoreView, name: str, keys: Collection[str]) -> Footprints:

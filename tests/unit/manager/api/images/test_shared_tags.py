@@ -145,3 +145,28 @@ async def test_service_keeps_its_image_after_down_if_its_data_is_external_or_sha
     await manager.call("DELETE", f"{STACKS}/shop")
     await manager.settle()
     assert await deploy(manager, "kong", "2", Project=with_volume(after)) == {"app": release, "migrate": release}
+
+
+async def remove(manager: Api, *paths: str) -> None:
+    for path in paths:
+        await manager.call("DELETE", path)
+        await manager.settle()
+
+
+SHARED = {**encode("kong", "1")["Project"], "volumes": {"data": NFS}}
+
+
+async def test_service_with_shared_data_keeps_its_image_after_down_of_only_that_service(manager: Api) -> None:
+    await deploy(manager, "kong", "1", Project=SHARED)
+    await remove(manager, f"{STACKS}/shop/services?service=shop_app")
+    assert not manager.store.view().find(Service, "name", "shop_app")
+    assert await deploy(manager, "kong", "2", Project=SHARED) == {"app": "1", "migrate": "1"}
+
+
+@pytest.mark.parametrize("removals", [["/services/shop_app"], ["/services/shop_app", f"{STACKS}/shop"]])
+async def test_image_of_an_earlier_down_never_replaces_a_later_upgrade(manager: Api, removals: list[str]) -> None:
+    await deploy(manager, "kong", "1", Project=SHARED)
+    await remove(manager, f"{STACKS}/shop")
+    await deploy(manager, "kong", "2", Project=SHARED, MovedTags="follow")
+    await remove(manager, *removals)
+    assert await deploy(manager, "kong", "2", Project=SHARED) == {"app": "2", "migrate": "2"}
