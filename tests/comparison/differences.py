@@ -162,10 +162,16 @@ def other_files_need_confirmation(check: Check, node: NodeHistory) -> bool:
 
 
 def empty_replacement_needs_confirmation(check: Check, node: NodeHistory) -> bool:
-    """Compose must have created the same volume in this step."""
+    """Compose must have created the same volume in this step or, for an anonymous one, a container without a predecessor."""
     volumes = re.findall(r"would start with volume (\S+), which is new and empty", str(check.shoal))
-    created = re.findall(r'Volume "?([^\s"]+)"? +Created', node.docker_result.output)
-    return node.name != "development" and bool(volumes) and set(volumes) <= set(created)
+    services = re.findall(
+        r"service (\S+) would start with an anonymous volume, which is new and empty", str(check.shoal)
+    )
+    created_volumes = re.findall(r'Volume "?([^\s"]+)"? +Created', node.docker_result.output)
+    created_services = re.findall(r"Container \S+-(\w+)-\d+ +Created", node.docker_result.output)
+    if node.is_development or not (volumes or services):
+        return False
+    return set(volumes) <= set(created_volumes) and set(services) <= set(created_services)
 
 
 def former_mount_is_not_inherited(check: Check, node: NodeHistory) -> bool:

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.long
 
 PORT = 2379
 TIMEOUT = 300  # seconds; allows for an overloaded machine
-PUBLISH_PORT_YAML = f"services: {{db: {{ports: ['{PORT}:{PORT}']}}}}\n"
+PUBLISH_PORT_YAML = f"services: {{db: {{ports: ['0.0.0.0:{PORT}:{PORT}']}}}}\n"
 FAST_FAILOVER_YAML = "volumes: {data: {x-shoal: {failover_after: 15s}}}\n"
 # Writes consecutive numbers, switches hosts after each failure, and records the acknowledged numbers.
 WRITER_SCRIPT = """
