@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 
 import msgspec
 from msgspec.structs import replace
@@ -13,7 +14,7 @@ from common.compose.images import build_input_keys
 from common.compose.service_names import cluster_service_name
 from common.compose.used_resources import find_used_resources
 from common.errors import Conflict, InvalidArgument, NotFound, Unavailable
-from common.model import Deployment, PinnedImage, Revision, Service, Stack
+from common.model import EPOCH, Deployment, PinnedImage, Revision, Service, Stack
 from common.model.stack import (
     DEPLOYING,
     FAILED,
@@ -329,3 +330,18 @@ def _pinned_image(current: Revision, deployment: Deployment, service: str) -> Pi
         project.get("services", {}).get(service, {}).get("image") for project in (current.project, deployment.project)
     )
     return current.images.get(service, resolved) if not resolved.digest and before == after else resolved
+
+
+def find_last_image_change(view: StoreView, stack_name: str, key: str) -> datetime:
+    """Return when a revision last changed the service's digest. An earlier pull is spent, so a rollback is not undone."""
+    stack = find_stack(view, stack_name)
+    changed_at = EPOCH
+    digest = None
+    for revision in stack.revisions if stack else ():
+        if key not in revision.project.get("services", {}):
+            continue
+        current = revision.images.get(key, PinnedImage()).digest
+        if current != digest:
+            changed_at = revision.at
+            digest = current
+    return changed_at

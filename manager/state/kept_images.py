@@ -1,4 +1,4 @@
-"""Selects the image to record with a service's data, so that a moved tag does not replace it (manager/stacks/services/moved_tags.py)."""
+"""Selects the image to record with a service's data, so that a moved tag does not replace it (manager/stacks/deploys/moved_tags.py)."""
 
 from __future__ import annotations
 

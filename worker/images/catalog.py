@@ -35,7 +35,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the image metadata that is not in its config. `manifest` is a blob digest and `parent` is an image id.
 
     `collection` is set while only deploys and tasks have pulled, built, tagged or pushed the image (worker/disk/image_collector.py).
-    `pulled_at` is when a user last pulled it by tag, which lets a service with data switch to it (manager/stacks/services/moved_tags.py).
+    `pulled_at` is when a user last pulled it by tag, which lets a service with data switch to it (manager/stacks/deploys/moved_tags.py).
     `authorized_stacks` have proved their access to a private image (worker/agent/images/image_access.py).
     `pulled_tags` were last pointed at the image by a pull, rather than by a build, a load or a user. Some may have moved on since.
     `build_names` are the references under which builds have pulled the image, and which no user has set since.

@@ -28,7 +28,7 @@ def find_one_off_image_stops(view: StoreView, prepared: PreparedDeployment) -> I
         requested = _parse_image(spec)
         deployed = _parse_image(server.spec)
         if not requested.digest:
-            deployed = deployed._replace(digest="")  # manager/stacks/services/moved_tags.py handles a moved tag
+            deployed = deployed._replace(digest="")  # manager/stacks/deploys/moved_tags.py handles a moved tag
         if requested != deployed:
             yield (
                 f"service {key} is deployed with {deployed.familiar_reference}, but the command would open its data with "

@@ -27,6 +27,7 @@ from manager.stacks.checkouts.unfetched_files import record_unfetched_files
 from manager.stacks.deploys.direct_changes import merge_direct_changes, record_adopted_routes
 from manager.stacks.deploys.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.deploys.mounted_files import find_file_object, plan_mounted_file, with_file_id, with_service_files
+from manager.stacks.deploys.moved_tags import apply_moved_tag_policy
 from manager.stacks.deploys.partial_deploy import (
     limit_to_selected_services,
     merge_with_running_services,
@@ -67,7 +68,6 @@ from manager.stacks.services.base_images import warn_about_older_bases
 from manager.stacks.services.confined_versions import retire_confined_versions
 from manager.stacks.services.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.services.maintenance import carry_over_maintenance
-from manager.stacks.services.moved_tags import apply_moved_tag_policy
 from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
 from manager.stacks.services.pre_start_hooks import is_job_rerun, without_inheritance
 from manager.stacks.services.removed_services import record_removed_services

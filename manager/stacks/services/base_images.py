@@ -17,7 +17,7 @@ from common.one_off import ONE_OFF_LABEL
 from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.plans.plan import ServiceBases
 from manager.stacks.plans.translate import PreparedDeployment
-from manager.stacks.services.moved_tags import find_last_image_change
+from manager.stacks.revisions import find_last_image_change
 from manager.state.images.outdated_images import find_build_bases
 from manager.state.volumes.data_images import has_service_data, may_have_stored_data
 from manager.store.base import StoreView

@@ -19,12 +19,12 @@ from msgspec.structs import replace
 from common.compose.images import FOLLOW_ALL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
-from common.model import EPOCH, PinnedImage, Service, ServiceSpec
+from common.model import PinnedImage, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
 from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.deploys.footprints import find_deployed_footprints, find_former_image
 from manager.stacks.plans.translate import PreparedDeployment
-from manager.stacks.revisions import find_stack
+from manager.stacks.revisions import find_last_image_change
 from manager.state.software import is_data_store
 from manager.state.volumes.data_images import find_previous_images, has_service_data
 from manager.store.base import StoreView
@@ -166,21 +166,6 @@ def _is_pull_requested(view: StoreView, prepared: PreparedDeployment, spec: Serv
     if prepared.deployment.moved_tags == FOLLOW_ALL or (container and container.pull_policy == "always"):
         return True
     return pulled_at > find_last_image_change(view, prepared.name, compose_service_key(spec.name, spec.labels))
-
-
-def find_last_image_change(view: StoreView, stack_name: str, key: str) -> datetime:
-    """Return when a revision last changed the service's digest. An earlier pull is spent, so a rollback is not undone."""
-    stack = find_stack(view, stack_name)
-    changed_at = EPOCH
-    digest = None
-    for revision in stack.revisions if stack else ():
-        if key not in revision.project.get("services", {}):
-            continue
-        current = revision.images.get(key, PinnedImage()).digest
-        if current != digest:
-            changed_at = revision.at
-            digest = current
-    return changed_at
 
 
 def _shorten(image: PinnedImage) -> str:
