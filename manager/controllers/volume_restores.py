@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -16,19 +17,20 @@ import structlog
 from msgspec.structs import replace
 
 from common.errors import ShoalError, Unavailable
-from common.model import Cluster, Target
+from common.model import Cluster, Target, VolumePlacement, VolumeState
 from common.model.volume_restore import RESTORING, STOPPING, VolumeRestore
 from manager.controllers.runner import Controller
 from manager.stacks.volumes.volume_restore import find_restore_blockers, finish_restore, store_restore
 from manager.state.vault import Vault
 from manager.state.volumes.volume_restores import active_restores, find_restore
-from manager.state.volumes.volumes import is_node_ready
+from manager.state.volumes.volumes import find_volume_placement, is_node_ready
 from manager.store.base import Change, ObjectChange, Store, StoreView
 from manager.store.retry import commit_with_retry
 
 POLL_INTERVAL = 0.25  # seconds
 RETRY_DELAY = 3.0  # seconds
 RETRY_PERIOD = 120.0  # seconds for which an unreachable node or repository is retried
+REPORT_TIMEOUT = 3.0  # seconds; the services stay stopped meanwhile
 
 RestoreVolume = Callable[[VolumeRestore, Target, Callable[[int], Awaitable[None]]], Awaitable[None]]
 log = structlog.get_logger()
@@ -67,6 +69,7 @@ class VolumeRestoreController(Controller):
                 await self._update(key, state=RESTORING)
             return POLL_INTERVAL
 
+        before = _find_reported_state(view, restore)
         try:
             await self._attempt(restore)
         except Unavailable as error:
@@ -75,8 +78,20 @@ class VolumeRestoreController(Controller):
         except ShoalError as error:
             await self._finish(restore, error.message)
         else:
+            await self._wait_for_set_aside_data(restore, before)
             await self._finish(restore, "")
         return None
+
+    async def _wait_for_set_aside_data(self, restore: VolumeRestore, before: VolumeState) -> None:
+        """Wait until the node has reported the replaced data. Otherwise, an immediate revert would miss it, or choose older data."""
+        if not before.epoch:  # the node had no data
+            return
+
+        events = self._store.watch([VolumePlacement])
+        with suppress(TimeoutError):
+            async with asyncio.timeout(REPORT_TIMEOUT):
+                while _find_reported_state(self._store.view(), restore).preserved_volumes == before.preserved_volumes:
+                    await anext(events)
 
     async def _attempt(self, restore: VolumeRestore) -> None:
         """Send the request to the node. Raises Unavailable if its result is unknown."""
@@ -128,6 +143,12 @@ class VolumeRestoreController(Controller):
         self._failing_since.pop(restore.id, None)
         if error:
             log.warning("failed to restore volume", volume=restore.volume, reason=error)
+
+
+def _find_reported_state(view: StoreView, restore: VolumeRestore) -> VolumeState:
+    placement = find_volume_placement(view, restore.volume)
+    states = placement.states if placement else {}
+    return states.get(restore.node_id, VolumeState())
 
 
 def _restore_ids(cluster: object) -> set[str]:

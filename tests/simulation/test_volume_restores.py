@@ -11,7 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from common.errors import Conflict, NoSpace, Unavailable
-from common.model import Cluster, Node, NodeSpec, NodeStatus, Service, Target, TaskState
+from common.model import Cluster, Node, NodeSpec, NodeStatus, Service, Target, TaskState, VolumePlacement, VolumeState
+from common.model.volume_placement import VolumePlacementSpec
 from common.model.volume_restore import STOPPING, VolumeRestore
 from manager.controllers.runner import run_controllers
 from manager.controllers.volume_restores import VolumeRestoreController
@@ -162,12 +163,16 @@ class ScriptedNode:
 
 
 @asynccontextmanager
-async def restoring(node: ScriptedNode, term: float = 9999) -> AsyncIterator[tuple[Store, LeasedLog]]:
+async def restoring(
+    node: ScriptedNode, term: float = 9999, *changes: PutObject
+) -> AsyncIterator[tuple[Store, LeasedLog]]:
     """Run the block during the first attempt, and then let the restore end."""
     log = LeasedLog()
     async with open_store(log) as store:
         ready = Node(id="one", spec=NodeSpec(), status=NodeStatus(state="ready"))
-        await store.commit([PutObject(Cluster(id="cluster", volume_restores=[new_restore()])), PutObject(ready)])
+        await store.commit(
+            [PutObject(Cluster(id="cluster", volume_restores=[new_restore()])), PutObject(ready), *changes]
+        )
         log.become_leader(term)
         async with background_tasks(
             run_controllers(store, lambda: [VolumeRestoreController(store, VAULT, node.restore)])
@@ -191,6 +196,29 @@ def test_only_interruptions_are_retried(errors: list[Exception], state: str, att
         async with restoring(node) as (store, _log):
             assert stored(store.view()).state == "restoring"
         assert (stored(store.view()).state, node.attempts) == (state, attempts)
+
+    run(scenario)
+
+
+def test_restore_ends_once_the_replaced_data_is_reported_or_the_report_is_overdue() -> None:
+    older = VolumeState(epoch=2, preserved_volumes=[f"{SHARED}.before-2"])
+    newer = VolumeState(epoch=3, preserved_volumes=[f"{SHARED}.before-2", f"{SHARED}.before-3"])
+    placement = VolumePlacement(
+        id="placement", spec=VolumePlacementSpec(name=SHARED), primary="one", states={"one": older}
+    )
+
+    async def scenario(_: VirtualTimeLoop) -> None:
+        for is_reported in (True, False):
+            async with restoring(ScriptedNode(), 9999, PutObject(placement)) as (store, _log):
+                await asyncio.sleep(51)  # the node has responded a moment ago
+                assert stored(store.view()).state == "restoring"
+
+                if is_reported:
+                    await update_object(
+                        store, VolumePlacement, "placement", lambda old: replace(old, states={"one": newer})
+                    )
+                await asyncio.sleep(0.5 if is_reported else 3)
+                assert stored(store.view()).state == "restored"
 
     run(scenario)
 
