@@ -93,7 +93,8 @@ def test_example_survives_slow_and_failed_migrations_and_a_rollback() -> None:
         checkout = MigratingCheckout(servers)
 
         checkout.write_release(1, MIGRATE_SERVICE)
-        checkout.compose("up", "--wait", "-f", "compose.yaml", "-f", "compose.override.yaml")
+        files = [f"--file={checkout.directory / name}" for name in ("compose.yaml", "compose.override.yaml")]
+        checkout.compose("up", "--wait", *files)
         assert_serves(gallery, 1, "first deploy")
 
         checkout.write_release(2, MIGRATE_SERVICE, SLOW)
