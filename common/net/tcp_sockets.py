@@ -21,6 +21,8 @@ class TcpSocket(NamedTuple):
     local_port: int
     remote_address: IPv4Address | IPv6Address
     inode: int = 0
+    remote_port: int = 0
+    uid: int | None = None
 
 
 def process_net_dir(pid: int) -> Path:
@@ -60,11 +62,24 @@ def _read_table(path: Path, listening: bool) -> Iterator[TcpSocket]:
     with path.open() as table:
         for line in islice(table, 1, None):
             fields = line.split()
-            if ((state := fields[3]) == LISTEN) == listening:
-                (local, port), (remote, _) = fields[1].split(":"), fields[2].split(":")
-                yield TcpSocket(state, _parse_address(local), int(port, 16), _parse_address(remote), int(fields[9]))
+            if (fields[3] == LISTEN) == listening:
+                yield _parse_socket(fields)
             elif listening:
                 return  # listeners come first, and a busy server has thousands of connections
+
+
+def _parse_socket(fields: list[str]) -> TcpSocket:
+    local, local_port = fields[1].split(":")
+    remote, remote_port = fields[2].split(":")
+    return TcpSocket(
+        state=fields[3],
+        local_address=_parse_address(local),
+        local_port=int(local_port, 16),
+        remote_address=_parse_address(remote),
+        inode=int(fields[9]),
+        remote_port=int(remote_port, 16),
+        uid=int(fields[7]),
+    )
 
 
 def _parse_address(text: str) -> IPv4Address | IPv6Address:

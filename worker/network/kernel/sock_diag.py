@@ -5,12 +5,13 @@ from __future__ import annotations
 import errno
 import socket
 import struct
-import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from ipaddress import ip_address
+from pathlib import Path
 from typing import NamedTuple
 
+from common.net.tcp_sockets import ESTABLISHED, read_tcp_sockets
 from worker.network.kernel.conntrack import TcpEnds
 from worker.network.kernel.netlink import (
     NETLINK_SOCK_DIAG,
@@ -71,24 +72,12 @@ def find_connection_owner(ends: TcpEnds) -> int | None:
 
 def _read_connection_owner(ends: TcpEnds) -> int | None:
     """Search the tables in /proc, which is slow on a host with many connections."""
-    for family, name in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
-        with suppress(FileNotFoundError), open(f"/proc/thread-self/net/{name}") as table:
-            next(table)  # the header
-            for line in table:
-                _, local, remote, state, _, _, _, owner, *_ = line.split()
-                if int(state, 16) != _ESTABLISHED:  # a closed socket can appear to be root's
-                    continue
-                if TcpEnds(*_parse_proc_address(family, local), *_parse_proc_address(family, remote)) == ends:
-                    return int(owner)
+    for each in read_tcp_sockets(Path("/proc/thread-self/net"), listening=False):
+        if each.state != ESTABLISHED:  # a closed socket can appear to be root's
+            continue
+        if TcpEnds(str(each.local_address), each.local_port, str(each.remote_address), each.remote_port) == ends:
+            return each.uid
     return None
-
-
-def _parse_proc_address(family: int, text: str) -> tuple[str, int]:
-    """Parse ADDRESS:PORT in hexadecimal. The address consists of 32-bit words in the host's byte order."""
-    address, port = text.split(":")
-    words = (int(address[start : start + 8], 16) for start in range(0, len(address), 8))
-    packed = b"".join(word.to_bytes(4, sys.byteorder) for word in words)
-    return _format_address(family, packed), int(port, 16)
 
 
 def _query_connection_owner(ends: TcpEnds) -> int | None:
