@@ -65,7 +65,7 @@ class HostForwarding:
         if record := await asyncio.to_thread(_read_record, self._settings):
             self._bridge_filters = frozenset(record.bridge_filters)
         self._closed = await asyncio.to_thread(list_closed_versions, self._settings)
-        await asyncio.to_thread(self._record_versions)
+        await asyncio.to_thread(self._save_record)
         self._firewall.uplink_filter = await self._build_filter()
 
     async def claim(self, *, ipv6: bool = False) -> None:
@@ -77,13 +77,13 @@ class HostForwarding:
         async with self._lock:
             if added := needed - self.versions - links.list_forwarded_versions():
                 self.versions |= added
-                await asyncio.to_thread(self._record_versions)
+                await asyncio.to_thread(self._save_record)
                 await self._apply_filter()
 
             if enabled := list_global_filters():
                 self._bridge_filters |= enabled
                 self._filtered_bridges = frozenset()
-                await asyncio.to_thread(self._record_versions)
+                await asyncio.to_thread(self._save_record)
                 await self._filter_foreign_bridges()
 
     async def follow_bridges(self) -> None:
@@ -114,7 +114,7 @@ class HostForwarding:
         self._uplinks = await self._threads.run(partial(read_uplinks, self._uplinks))
         return UplinkFilter(versions, self._uplinks)
 
-    def _record_versions(self) -> None:
+    def _save_record(self) -> None:
         """Save the record, and derive the filtered versions. This blocks."""
         turned_on = self.versions | read_closed_forwarding(self._settings.root).turned_on
         self._filtered = turned_on & self._closed

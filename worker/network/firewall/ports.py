@@ -147,7 +147,7 @@ class HostPortReservations:
 
     def is_used_externally(self, protocol: str, port: int) -> bool:
         """Return whether a process other than Shoal has bound the port on any address."""
-        if any((proto, number) == (protocol, port) for proto, _, number in self._reservations):
+        if (protocol, port) in self.list_reserved():
             return False
         for address in WILDCARD_ADDRESSES.values():
             try:
