@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from common.model import ContainerSpec, ServiceSpec
-from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.selection.coverage import find_services_by_key
+from manager.stacks.services.base_images import read_spec_image
 from manager.state.software import is_data_server
 from manager.state.volumes.data_directories import find_data_directories, find_data_mounts
 from manager.store.base import StoreView
@@ -25,8 +24,8 @@ def find_one_off_image_stops(view: StoreView, prepared: PreparedDeployment) -> I
         if find_data_directories(server.spec).keys().isdisjoint(find_data_mounts(spec)):
             continue
 
-        requested = _parse_image(spec)
-        deployed = _parse_image(server.spec)
+        requested = read_spec_image(spec)
+        deployed = read_spec_image(server.spec)
         if not requested.digest:
             deployed = deployed._replace(digest="")  # manager/stacks/deploys/moved_tags.py handles a moved tag
         if requested != deployed:
@@ -34,8 +33,3 @@ def find_one_off_image_stops(view: StoreView, prepared: PreparedDeployment) -> I
                 f"service {key} is deployed with {deployed.familiar_reference}, but the command would open its data with "
                 f"{requested.familiar_reference}, which may convert it: run `shoal up {key}` first, or restore the image in your file"
             )
-
-
-def _parse_image(spec: ServiceSpec) -> ImageReference:
-    container = spec.task_template.container_spec or ContainerSpec()
-    return parse_reference(container.image).with_default_tag()

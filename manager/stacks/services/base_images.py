@@ -36,9 +36,9 @@ def describe_service_bases(view: StoreView, prepared: PreparedDeployment) -> dic
         released_at = find_last_image_change(view, prepared.name, key)
         record = None
         if key in prepared.services and key in prepared.deployment.images:
-            record = _find_unreleased_build(view, prepared.name, _read_image(spec), released_at)
+            record = _find_unreleased_build(view, prepared.name, read_spec_image(spec), released_at)
         if record is None and key in deployed:
-            record = find_build_bases(view, prepared.name, _read_image(deployed[key]))
+            record = find_build_bases(view, prepared.name, read_spec_image(deployed[key]))
 
         described[key] = ServiceBases(
             has_data=has_service_data(view, spec),
@@ -55,12 +55,12 @@ def warn_about_older_bases(view: StoreView, prepared: PreparedDeployment) -> Ite
         pin = prepared.deployment.images.get(key)
         if pin is None or key not in deployed:
             continue
-        new_image = _read_image(spec)._replace(digest=pin.digest)
+        new_image = read_spec_image(spec)._replace(digest=pin.digest)
         after = find_build_bases(view, prepared.name, new_image)
         if after is None:
             continue
 
-        old_image = _read_image(deployed[key])
+        old_image = read_spec_image(deployed[key])
         before = find_build_bases(view, prepared.name, old_image)
         if before and before.images:
             yield from _compare_records(key, before, after)
@@ -128,7 +128,7 @@ def _find_deployed_specs(view: StoreView, stack: str) -> dict[str, ServiceSpec]:
     return {compose_service_key(spec.name, spec.labels): spec for spec in specs if ONE_OFF_LABEL not in spec.labels}
 
 
-def _read_image(spec: ServiceSpec) -> ImageReference:
+def read_spec_image(spec: ServiceSpec) -> ImageReference:
     container = spec.task_template.container_spec
     if container is None or not container.image:
         return ImageReference("", "", "", "")
