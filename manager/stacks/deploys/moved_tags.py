@@ -25,6 +25,7 @@ from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.deploys.footprints import find_deployed_footprints, find_former_image
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_last_image_change
+from manager.stacks.selection.coverage import find_services_by_key
 from manager.state.software import is_data_store
 from manager.state.volumes.data_images import find_previous_images, has_service_data
 from manager.store.base import StoreView
@@ -127,7 +128,8 @@ def _find_keeper(tag: _ResolvedTag, keepers: Sequence[MovedTag]) -> MovedTag | N
 def _list_resolved_tags(view: StoreView, prepared: PreparedDeployment) -> Iterator[_ResolvedTag]:
     deployment = prepared.deployment
     deployed = {service.spec.name: service for service in view.find(Service, "stack", prepared.name)}
-    removed = find_deployed_footprints(view, prepared).removed if deployment.resolved_tags else {}
+    absent = deployment.resolved_tags.keys() - find_services_by_key(view, prepared.name).keys()
+    removed = find_deployed_footprints(view, prepared).removed if absent else {}
     for key, spec in prepared.services.items():
         container = spec.task_template.container_spec
         new = deployment.images.get(key)
