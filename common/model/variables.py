@@ -70,6 +70,7 @@ class ServiceFootprint(Spec, frozen=True, kw_only=True):
     - `backups`: the schedules, by volume name.
     - `image`: the repository of its image, if it has data mounts.
     - `pinned_image`: the image with its digest, which the service keeps when it returns to the same data.
+    - `service_id`: the removed service's, in a stored record.
     """
 
     database_ports: list[tuple[int, int]] = []
@@ -77,6 +78,7 @@ class ServiceFootprint(Spec, frozen=True, kw_only=True):
     backups: dict[str, str] = {}
     image: str = ""
     pinned_image: str = ""
+    service_id: str = ""
 
 
 class StackVariables(Object, frozen=True, kw_only=True):

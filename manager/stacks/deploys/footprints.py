@@ -7,14 +7,14 @@ because it must outlast the stack. A service that exists takes precedence over i
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name, display_service_name
-from common.model import ContainerSpec, Deployment, PinnedImage, ServiceSpec, StackVariables
+from common.model import ContainerSpec, Deployment, Revision, Service, ServiceSpec, StackVariables
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
 from common.model.variables import ServiceFootprint
 from common.notation.backups import BACKUP_LABEL
@@ -63,14 +63,19 @@ def _without_outdated(view: StoreView, name: str, footprints: Footprints) -> Foo
 
     outdated = {each.name for each in stack.removed_services}
     return {
-        key: _without_replaced_image(each, stack.current_revision.images.get(key))
+        key: _without_replaced_image(each, stack.current_revision, key)
         for key, each in footprints.items()
         if cluster_service_name(name, key) not in outdated
     }
 
 
-def _without_replaced_image(footprint: ServiceFootprint, deployed: PinnedImage | None) -> ServiceFootprint:
-    """Forget the recorded image if a deploy has used another one, because returning to it could be a downgrade."""
+def _without_replaced_image(footprint: ServiceFootprint, revision: Revision, key: str) -> ServiceFootprint:
+    """Forget the recorded image if a later deploy has used another one, because returning to it could be a downgrade."""
+    progress = revision.progress.get(key)
+    if progress and progress.service_id == footprint.service_id:
+        return footprint  # no deploy has created the service again
+
+    deployed = revision.images.get(key)
     if deployed is None or footprint.pinned_image.endswith(f"@{deployed.digest}"):
         return footprint
     return replace(footprint, pinned_image="")
@@ -144,15 +149,24 @@ def with_removed_footprints(
     if find_group_of_stack(view, stack):
         return changes
     services = find_services_by_key(view, stack)
-    leaving = {key: describe_footprint(each.spec) for key, each in services.items() if each.spec.name in removed}
+    leaving = {key: each for key, each in services.items() if each.spec.name in removed}
 
     def update(record: StackVariables) -> StackVariables:
         previous = _without_outdated(view, stack, record.footprints)
         footprints = {key: each for key, each in previous.items() if key not in services}
         if not forgets:
-            footprints |= {key: each for key, each in leaving.items() if each != ServiceFootprint()}
+            footprints |= _describe_removed(leaving)
         elif leaving.keys() == services.keys():
             footprints = {}
         return replace(record, footprints=dict([*footprints.items()][-MAX_REMOVED_SERVICES:]))
 
     return with_updated_record(view, stack, changes, update)
+
+
+def _describe_removed(services: Mapping[str, Service]) -> Footprints:
+    footprints = {}
+    for key, service in services.items():
+        footprint = describe_footprint(service.spec)
+        if footprint != ServiceFootprint():
+            footprints[key] = replace(footprint, service_id=service.id)
+    return footprints

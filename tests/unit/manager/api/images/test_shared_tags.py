@@ -170,3 +170,14 @@ async def test_image_of_an_earlier_down_never_replaces_a_later_upgrade(manager: 
     await deploy(manager, "kong", "2", Project=SHARED, MovedTags="follow")
     await remove(manager, *removals)
     assert await deploy(manager, "kong", "2", Project=SHARED) == {"app": "2", "migrate": "2"}
+
+
+async def test_down_of_one_service_records_the_image_that_it_ran_instead_of_the_deployed_one(manager: Api) -> None:
+    await deploy(manager, "kong", "1", Project=SHARED)
+    await deploy(manager, "kong", "2", Project=SHARED, MovedTags="follow")
+    service = await manager.get("/services/shop_app")
+    version = str(service["Version"]["Index"])
+    await manager.post("/services/shop_app/update", service["Spec"], version=version, rollback="previous")
+
+    await remove(manager, f"{STACKS}/shop/services?service=shop_app")
+    assert (await deploy(manager, "kong", "3", Project=SHARED))["app"] == "1"
