@@ -29,6 +29,7 @@ from worker.api.diagnostics import checks, runner
 from worker.api.diagnostics.checks import NodeCheckContext
 from worker.api.diagnostics.runner import NodeDoctor
 from worker.api.status.checkup import _unchecked_nodes_finding, routes
+from worker.network.kernel import links
 from worker.runtime.inotify import Inotify
 
 DAY = 86400.0
@@ -156,15 +157,19 @@ def test_expiring_or_expired_certificate_is_reported(
     assert [finding.level for finding in findings] == [ERROR if remaining < 0 else WARNING] * len(expected)
 
 
-def test_sysctl_changed_by_another_process_is_reported() -> None:
-    level, text = single_finding(checks.changed_sysctl_findings(["net/ipv4/ip_forward"], repaired=False))
-    assert (level, text) == (
-        ERROR,
-        "sysctl net.ipv4.ip_forward was changed: container networking requires the value 1",
-    )
-    (finding,) = checks.changed_sysctl_findings(["net/ipv4/ip_forward"], repaired=True)
+def test_sysctl_changed_by_another_process_is_reported_and_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
+    sysctls = dict.fromkeys(links.IP_FORWARDING_SYSCTLS.values(), "0")
+    monkeypatch.setattr(links, "read_sysctl", sysctls.__getitem__)
+    monkeypatch.setattr(links, "set_sysctl", sysctls.__setitem__)
+    context = NodeCheckContext(DaemonSettings(), NODE_IDENTITY)
+
+    level, text = single_finding(checks.check_forwarding(context))
+    assert level == ERROR
+    assert text == "sysctl net.ipv4.ip_forward was changed: container networking requires the value 1"
+
+    (finding,) = checks.check_forwarding(context._replace(repair=True))
     assert (finding.level, finding.next) == (REPAIRED, "")
-    assert [*checks.changed_sysctl_findings([], repaired=True)] == []
+    assert [*checks.check_forwarding(context)] == []
 
 
 def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -214,33 +214,21 @@ def check_thread_count(running: int, allowed: int) -> Iterator[DoctorFinding]:
 
 
 def check_forwarding(context: NodeCheckContext) -> Iterator[DoctorFinding]:
-    """Check the forwarding sysctls. Reloading all sysctls can revert them, until the daemon restores them."""
-    wrong = [
-        name for name, expected in links.FORWARDING_SYSCTLS.items() if _sysctl_differs(_PROC / "sys" / name, expected)
-    ]
-    if wrong and context.repair:
+    """Reloading all sysctls can turn forwarding off, until the daemon restores it."""
+    if 4 in links.list_forwarded_versions():
+        return
+
+    text = "sysctl net.ipv4.ip_forward was changed: container networking requires the value 1"
+    if context.repair:
         links.enable_ip_forwarding(ipv6=False)
-    yield from changed_sysctl_findings(wrong, repaired=context.repair)
+        yield DoctorFinding(level=REPAIRED, topic="forwarding", text=text)
+    else:
+        step = "run `shoal doctor --repair`; if a file in /etc/sysctl.d sets net.ipv4.ip_forward, remove that line"
+        yield DoctorFinding(level=ERROR, topic="forwarding", text=text, next=step)
 
 
 def check_routing(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     yield from find_open_forwarding(context.settings)
-
-
-def _sysctl_differs(path: Path, expected: str) -> bool:
-    return path.exists() and path.read_text().strip() != expected
-
-
-def changed_sysctl_findings(names: Iterable[str], *, repaired: bool) -> Iterator[DoctorFinding]:
-    for name in names:
-        setting, expected = name.replace("/", "."), links.FORWARDING_SYSCTLS[name]
-        text = f"sysctl {setting} was changed: container networking requires the value {expected}"
-        step = (
-            ""
-            if repaired
-            else f"run `shoal doctor --repair`; if a file in /etc/sysctl.d sets {setting}, remove that line"
-        )
-        yield DoctorFinding(level=REPAIRED if repaired else ERROR, topic="forwarding", text=text, next=step)
 
 
 def check_managers(context: NodeCheckContext) -> Iterator[DoctorFinding]:

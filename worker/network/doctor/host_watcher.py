@@ -121,7 +121,7 @@ class HostNetworkWatcher:
     async def _restore_forwarding(self) -> str:
         """Return why a sysctl keeps the wrong value, or ""."""
         ipv6 = any(network.index and network.has_ipv6 for network in list_routed_networks(self.catalog))
-        changed = links.list_changed_sysctls() or list_global_filters()
+        changed = 4 not in links.list_forwarded_versions() or list_global_filters()
         if not changed and not ipv6:  # the switch to a thread costs more than this check
             return ""
         try:

@@ -19,10 +19,10 @@ from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import Interface
 
 _INTERNET_MTU = 1500
+_IPV4_FORWARDING = "net/ipv4/ip_forward"
 _IPV6_FORWARDING = "net/ipv6/conf/all/forwarding"
-IP_FORWARDING_SYSCTLS = {4: "net/ipv4/ip_forward", 6: _IPV6_FORWARDING}
+IP_FORWARDING_SYSCTLS = {4: _IPV4_FORWARDING, 6: _IPV6_FORWARDING}
 _RA_DEFAULT_ROUTE_FLAGS = 0x10000 | 0x40000  # RTF_DEFAULT, RTF_ADDRCONF
-FORWARDING_SYSCTLS = {"net/ipv4/ip_forward": "1"}  # that the daemon's namespace needs to forward container traffic
 
 
 def host_netns_path() -> Path:
@@ -30,18 +30,8 @@ def host_netns_path() -> Path:
     return Path(f"/proc/{os.getpid()}/ns/net")
 
 
-def list_changed_sysctls() -> list[str]:
-    """Return the names of the FORWARDING_SYSCTLS that have another value. This takes no kernel lock, so it needs no thread."""
-    changed = []
-    for name, expected in FORWARDING_SYSCTLS.items():
-        with suppress(FileNotFoundError):
-            if read_sysctl(name) != expected:
-                changed.append(name)
-    return changed
-
-
 def list_forwarded_versions() -> set[int]:
-    """Return the IP versions whose forwarding is on. This needs no thread either."""
+    """Return the IP versions whose forwarding is on. This takes no kernel lock, so it needs no thread."""
     versions = set()
     for version, name in IP_FORWARDING_SYSCTLS.items():
         with suppress(FileNotFoundError):  # the kernel has no IPv6
@@ -52,9 +42,10 @@ def list_forwarded_versions() -> set[int]:
 
 def enable_ip_forwarding(*, ipv6: bool) -> list[str]:
     """Set the forwarding sysctls, and return the names of those that had another value. Call `HostForwarding.claim` first."""
-    changed = list_changed_sysctls()
-    for name in changed:
-        set_sysctl(name, FORWARDING_SYSCTLS[name])
+    changed = []
+    if read_sysctl(_IPV4_FORWARDING) == "0":
+        set_sysctl(_IPV4_FORWARDING, "1")
+        changed.append(_IPV4_FORWARDING)
 
     if ipv6:
         _keep_advertised_routes()
