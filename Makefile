@@ -170,7 +170,7 @@ test-windows:
 
 test-workflow: setup
 	program=$$($(PY) -m tests.harness.conda actionlint actionlint) && "$$program" .github/workflows/*.yml && \
-	sed -n '/^# .github/,/^```/p' docs/guides/previews.md | sed '$$d' | "$$program" -
+	for guide in ci previews; do sed -n '/^name: /,/^```/p' docs/guides/$$guide.md | sed '$$d' | "$$program" - || exit; done
 
 test-servers: setup
 	packaging/firewalls
