@@ -165,12 +165,13 @@ class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     """Holds the settings that every proxy needs (see WebConfig), and the secrets and configs (`pages`) of routes by ID.
 
     `probe_token` identifies this cluster, and proxies serve it at CLUSTER_PROBE_PATH (common/web/service_routes.py).
+    `trusted_headers` is None while a manager runs 0.8.0, because nobody can name them yet.
     """
 
     probe_token: str = msgspec.field(name="mark", default="")
     thumbprint: str = ""
     trusted: list[str] = []
-    trusted_headers: list[str] = []
+    trusted_headers: list[str] | None = None
     proxy_protocol: bool = False
     accounts: dict[str, bytes] = {}
     pages: dict[str, bytes] = {}

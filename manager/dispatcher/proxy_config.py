@@ -20,6 +20,7 @@ from common.model import (
 )
 from common.protocol.wire import ServedHostname, WebSettings
 from common.web.service_routes import all_web_routes, route_secret_and_config_ids
+from manager.state.cluster_version import do_managers_run_release
 from manager.state.web.dashboard_domain import get_dashboard_domain
 from manager.state.web.listed_hostnames import find_listed_certificate, find_served_entry
 from manager.state.web.web_certificates import names_in_use
@@ -47,7 +48,7 @@ def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secr
         probe_token=cluster_probe_token(view),
         thumbprint=config.thumbprint,
         trusted=config.trusted,
-        trusted_headers=config.trusted_headers,
+        trusted_headers=_find_trusted_headers(view, config),
         proxy_protocol=config.proxy_protocol,
         health_port=config.health_port,
         opens_health_port=config.opens_health_port,
@@ -59,12 +60,21 @@ def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secr
     )
 
 
+def _find_trusted_headers(view: StoreView, config: WebConfig) -> list[str] | None:
+    if config.trusted and not config.trusted_headers and not do_managers_run_release(view, "0.9.0"):
+        return None
+    return config.trusted_headers
+
+
+def _describe_manager(node: object) -> tuple[str, str] | None:
+    """Return what the settings depend on."""
+    if isinstance(node, Node) and node.spec.role == "manager":
+        return node.description.peer_address, node.description.engine.engine_version
+    return None
+
+
 def _list_manager_peer_addresses(view: StoreView) -> list[str]:
-    return sorted(filter(None, map(_manager_peer_address, view.find(Node, "role", "manager"))))
-
-
-def _manager_peer_address(node: object) -> str:
-    return node.description.peer_address if isinstance(node, Node) and node.spec.role == "manager" else ""
+    return sorted(filter(None, (node.description.peer_address for node in view.find(Node, "role", "manager"))))
 
 
 def cluster_probe_token(view: StoreView) -> str:
@@ -137,7 +147,7 @@ def affected_proxy_object_ids(change: ObjectChange) -> Iterable[str]:
         case PreviewGroup():
             return (SETTINGS_ID,)
         case Node():
-            return (SETTINGS_ID,) if _manager_peer_address(before) != _manager_peer_address(after) else ()
+            return (SETTINGS_ID,) if _describe_manager(before) != _describe_manager(after) else ()
         case Cluster():
             configs = [(each.web, each.dashboard_domain) for each in (before, after) if isinstance(each, Cluster)]
             return (SETTINGS_ID,) if len(configs) < 2 or configs[0] != configs[1] else ()

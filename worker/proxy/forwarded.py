@@ -6,7 +6,7 @@ address, the scheme, and the headers that an admin has named.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.web.forwarded import MAX_TRUSTED_HOPS, is_trustable_header
@@ -22,6 +22,11 @@ _FORWARDED_HEADERS = {
     "X-Forwarded-Proto": "var(txn.scheme)",
     "X-Forwarded-Host": "req.hdr(host)",
 }
+# 0.8.0 passes on all headers of a trusted proxy. These are the ones of load balancers and authenticating proxies.
+_HEADERS_KEPT_IN_UPGRADE = [
+    _FORWARDED_PREFIX + name
+    for name in ("Host", "Port", "Prefix", "User", "Email", "Groups", "Preferred-Username", "Access-Token")
+]
 _PER_REQUEST_SOURCE_VERSION = HAProxyVersion(2, 5)
 
 
@@ -39,8 +44,7 @@ def client_identity_rules(plan: ProxyConfigPlan) -> Iterator[str]:
         yield from _replace_header_rules()
         return
 
-    names = filter(is_trustable_header, plan.settings.trusted_headers)  # a newer release may allow others
-    variables = {name: f"txn.forwarded{number}" for number, name in enumerate(names)}
+    variables = {name: f"txn.forwarded{number}" for number, name in enumerate(_list_trusted_headers(plan))}
     yield f"  acl trusted src -f {TRUSTED_PROXIES_FILE}"
     yield "  http-request set-var(txn.scheme) str(https) if trusted { req.hdr(x-forwarded-proto) -m str -i https }"
     for name, variable in variables.items():  # the last occurrence, because a proxy may add its own after the visitor's
@@ -51,6 +55,13 @@ def client_identity_rules(plan: ProxyConfigPlan) -> Iterator[str]:
     yield from _replace_header_rules()
     for name, variable in variables.items():
         yield f"  http-request set-header {name} %[var({variable})] if {{ var({variable}) -m found }}"
+
+
+def _list_trusted_headers(plan: ProxyConfigPlan) -> Iterable[str]:
+    names = plan.settings.trusted_headers
+    if names is None:
+        return _HEADERS_KEPT_IN_UPGRADE
+    return filter(is_trustable_header, names)  # a newer release may allow others
 
 
 def _replace_header_rules() -> Iterator[str]:

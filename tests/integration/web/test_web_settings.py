@@ -151,7 +151,12 @@ async def test_trusted_proxy_supplies_only_address_scheme_and_named_headers(test
         *("X-Forwarded-Prefix: /forged", "Forwarded: host=forged.example"),
     )
     expected = {"for": "9.9.9.9", "proto": "https", "host": "shop.example.com", "port": "443"}
-    await testbed.set_services(endpoint, needs=ProxyInputs(settings=WebSettings(trusted=trusted)))
+    upgrading = WebSettings(trusted=trusted, trusted_headers=None)
+    await testbed.set_services(endpoint, needs=ProxyInputs(settings=upgrading))
+    kept = {"host": "public.example", "port": "1", "prefix": "/forged", "user": "Doe, Jo %[src]"}
+    assert await receive_forwarding_headers(testbed, *sent, outside=True) == expected | kept
+
+    await testbed.set_services(endpoint, needs=ProxyInputs(settings=WebSettings(trusted=trusted, trusted_headers=[])))
     assert await receive_forwarding_headers(testbed, *sent, outside=True) == expected
     with_port = await receive_forwarding_headers(testbed, *sent, "Host: shop.example.com:8443", outside=True)
     assert with_port == expected | {"host": "shop.example.com:8443", "port": "8443"}

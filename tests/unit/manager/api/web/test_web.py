@@ -27,11 +27,12 @@ from common.model.web import ProxyListenConfig
 from manager.api.web.web import PATH
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.dispatcher.proxy_config import SETTINGS_ID, affected_proxy_object_ids, build_proxy_settings
 from manager.findings.finder import create_finder
 from manager.findings.finding import Kind
 from manager.findings.web_details import inspect_custom_certificate
 from manager.state.web.web_certificates import get_web_config
-from manager.store.base import PutObject
+from manager.store.base import ObjectChange, PutObject
 from tests.harness.api_requests import STACKS, deploy_request, make_service_spec, project
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.root_certificates import make_root_ca
@@ -466,6 +467,18 @@ async def test_trusted_headers_are_stored_in_their_usual_spelling(manager: Api) 
 
     await manager.call("POST", f"{PATH}/settings", {"TrustedHeaders": []})
     assert (await manager.get(f"{PATH}/settings"))["TrustedHeaders"] == []
+
+
+async def test_proxies_drop_unnamed_headers_only_once_all_managers_accept_names(manager: Api) -> None:
+    await manager.call("POST", f"{PATH}/settings", {"Trusted": ["10.1.0.0/16"], "HealthPort": 8404})
+    (current,) = manager.store.view().find(Node, "role", "manager")
+    engine = replace(current.description.engine, engine_version="28.0.0+shoal.0.8.0")
+    older = replace(current, description=replace(current.description, engine=engine))
+    assert build_proxy_settings(manager.store.view(), lambda secret: secret).trusted_headers == []
+
+    await manager.store.commit([PutObject(older)])
+    assert build_proxy_settings(manager.store.view(), lambda secret: secret).trusted_headers is None
+    assert affected_proxy_object_ids(ObjectChange(older, current)) == (SETTINGS_ID,)
 
 
 @pytest.mark.parametrize(
