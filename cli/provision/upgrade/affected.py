@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -20,12 +20,13 @@ from common.model.finishing import can_outlast_overlap_delay
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.slot_pins import PINS_PATH
 from common.specs.bind_mounts import writable_host_paths
+from common.specs.known_software import DATA_STORE_IMAGES
 from common.specs.project_mounts import is_unpinned_project_file
 from common.text.image_reference import parse_reference
 from common.version import parse_version
 
 if TYPE_CHECKING:
-    from common.responses.services import PinListingJson
+    from common.responses.services import PinJson, PinListingJson
     from common.responses.stacks import StackDetailJson, StackJson
     from common.responses.web import WebSettingsJson
 
@@ -38,6 +39,7 @@ class ClusterState(NamedTuple):
     shared_paths: Sequence[str] = ()
     trusted_proxies: Sequence[str] = ()
     followed_stacks: Sequence[str] = ()
+    with_anonymous_data: Collection[str] = ()  # service names
 
 
 def needs_upgrade_steps(upgrade: NodeUpgrade) -> bool:
@@ -51,7 +53,12 @@ def fetch_cluster_state(client: DaemonClient) -> ClusterState:
     web: WebSettingsJson = client.get(WEB_SETTINGS_PATH)
     stacks: list[StackJson] = client.get(STACKS_PATH)
     followed = [stack["Name"] for stack in stacks if _is_followed(client, stack["Name"])]
-    return ClusterState(services, pins["SharedPaths"], web["Trusted"], followed)
+    with_anonymous_data = {pin["Service"] for pin in pins["Pins"] if _has_anonymous_data(pin)}
+    return ClusterState(services, pins["SharedPaths"], web["Trusted"], followed, with_anonymous_data)
+
+
+def _has_anonymous_data(pin: PinJson) -> bool:
+    return any(reason.startswith("anonymous volume") for reason in pin["Reasons"])
 
 
 def _is_followed(client: DaemonClient, name: str) -> bool:
@@ -65,14 +72,15 @@ def describe_affected(state: ClusterState) -> Iterator[Finding]:
     select = partial(_select_names, lasting)
     steps = (
         (
-            select(_stops_following_its_tag),
-            "a service with data now keeps its image when a public tag moves. "
+            select(partial(_stops_following_its_tag, with_anonymous_data=state.with_anonymous_data)),
+            "a service with data now keeps its image when a public tag moves, and a data store when any tag does. "
             "If you release by pushing such a tag, set `pull_policy: always`",
         ),
         (
             select(partial(_is_sole_writer, shared_paths=state.shared_paths)),
             "a single replica that writes to shared storage now gets a successor only once it has certainly stopped, and "
-            "three managers stop it after 45 seconds without a quorum. If two tasks may overlap, set `order: start-first`",
+            "three managers stop it after 45 seconds without a quorum. "
+            "If two tasks may overlap and it has no data in a local volume, set `order: start-first`",
         ),
         (
             select(_overlaps_its_replacement),
@@ -81,7 +89,7 @@ def describe_affected(state: ClusterState) -> Iterator[Finding]:
         ),
         (
             select(_has_update_config),
-            "the keys that an `update_config` omits now keep Shoal's defaults. "
+            "the keys that an `update_config` or `rollback_config` omits now keep Shoal's defaults. "
             "To keep Swarm's, write `order: stop-first` and `failure_action: pause`",
         ),
         (
@@ -109,15 +117,18 @@ def _select_names(specs: Sequence[ServiceSpec], is_affected: Callable[[ServiceSp
     return [spec.name for spec in specs if is_affected(spec)]
 
 
-def _stops_following_its_tag(spec: ServiceSpec) -> bool:
+def _stops_following_its_tag(spec: ServiceSpec, with_anonymous_data: Collection[str]) -> bool:
     """Whether another registry requires credentials shows only in a deploy, so its images count as public."""
     container = spec.task_template.container_spec
     if container is None or container.pull_policy or not runtime_policy(spec.labels).is_deployed_with_project:
         return False
 
     image = parse_reference(container.image)
-    is_built_in = image.domain.startswith("localhost:")
-    return _has_data(spec) and bool(image.tag) and not (image.is_official or is_built_in)
+    if image.is_official or not image.tag:
+        return False
+    if image.domain.startswith("localhost:") and image.path.rpartition("/")[2] not in DATA_STORE_IMAGES:
+        return False  # the built-in registry
+    return _has_data(spec) or spec.name in with_anonymous_data
 
 
 def _has_data(spec: ServiceSpec) -> bool:
@@ -139,10 +150,10 @@ def _overlaps_its_replacement(spec: ServiceSpec) -> bool:
 
 def _has_update_config(spec: ServiceSpec) -> bool:
     """The stored config has Swarm's defaults in place of the omitted keys."""
-    config = spec.update_config
-    if config is None or not runtime_policy(spec.labels).guards_updates:
+    if not runtime_policy(spec.labels).guards_updates:
         return False
-    return config.order == "stop-first" or config.failure_action == "pause"
+    configs = filter(None, (spec.update_config, spec.rollback_config))
+    return any(config.order == "stop-first" or config.failure_action == "pause" for config in configs)
 
 
 def _is_hook(spec: ServiceSpec) -> bool:

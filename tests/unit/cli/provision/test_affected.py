@@ -28,6 +28,7 @@ def list_named(state: ClusterState) -> list[str]:
         (ContainerSpec(image=f"gitea/gitea{DIGEST}", mounts=[VOLUME]), False),
         (ContainerSpec(image=f"postgres:17{DIGEST}", mounts=[VOLUME]), False),
         (ContainerSpec(image=f"localhost:5000/shop/app:latest{DIGEST}", mounts=[VOLUME]), False),
+        (ContainerSpec(image=f"localhost:5000/shop/postgres:17{DIGEST}", mounts=[VOLUME]), True),
     ],
 )
 def test_only_a_service_with_data_stops_following_a_public_tag(container: ContainerSpec, is_named: bool) -> None:
@@ -36,6 +37,12 @@ def test_only_a_service_with_data_stops_following_a_public_tag(container: Contai
     swarm = ServiceSpec(name="swarm", task_template=template)
 
     assert list_named(ClusterState([deployed, swarm])) == (["shop_app"] if is_named else [])
+
+
+def test_data_in_a_volume_of_the_image_counts() -> None:
+    template = TaskSpec(container_spec=ContainerSpec(image=f"gitea/gitea:1{DIGEST}"))
+    spec = ServiceSpec(name="shop_app", labels={COMPOSE_MODE_LABEL: "true"}, task_template=template)
+    assert list_named(ClusterState([spec], with_anonymous_data={"shop_app"})) == ["shop_app"]
 
 
 def test_followed_stacks_are_named_in_one_warning() -> None:
