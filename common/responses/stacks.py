@@ -155,6 +155,7 @@ class SelectionJson(TypedDict):
     Needed: list[str]
     OwnDeploys: NotRequired[list[OwnDeployJson]]  # newest first
     ForeignDeploys: NotRequired[list[ForeignDeployJson]]
+    DeployedFromGit: NotRequired[list[str]]  # the services with a recorded repository or commit
     UnfetchedFiles: NotRequired[dict[str, list[str]]]
 
 

@@ -13,6 +13,7 @@ from cli.stack.checkout.commit_history import CheckoutCommit
 from cli.stack.checkout.compose_files import ComposeSettings
 from cli.stack.checkout.files import VersionedFiles
 from cli.stack.checkout.git_status import read_checkout_source
+from cli.stack.checkout.repository import describe_git_failure
 from cli.stack.checkout.value_files import INTERPOLATION, ValueFile, ValueReads
 from common.compose.variables import COMMIT_VARIABLE, DOTENV, StoredVariables
 from common.fs.checkout_identity import CheckoutIdentity
@@ -57,6 +58,11 @@ class Checkout:
     @cached_property
     def command_files(self) -> CommandFilesBody:
         return describe_project_files(self.project)
+
+    @cached_property
+    def git_failure(self) -> str:
+        """Why the checkout's repository or commit is unknown, or "" if Git has not failed."""
+        return describe_git_failure(self.command_files["Project"], misses_commit=not self.commit)
 
     @cached_property
     def chosen_by(self) -> str:

@@ -1,4 +1,7 @@
-"""Stops a command that would replace, stop or remove the services that another repository has deployed under the same stack name."""
+"""Stops a command that would replace, stop or remove the services that another repository has deployed under the same stack name.
+
+It also stops if Git cannot read the checkout, because neither this check nor the one for an older commit can then pass.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +25,21 @@ def check_takeover(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
     project = checkout.project
     if project.is_followed:
         return []
-    services = project.only or project.compose["services"]
-    harms = describe_takeovers(stack.require_selection(), project.name, project.files.directory, services, "replace")
+    services = [*(project.only or project.compose["services"]), *stack.removed_orphans]
+    selection = stack.require_selection()
+    directory = project.files.directory
+    harms = describe_takeovers(selection, project.name, directory, services, "replace", checkout.git_failure)
     return [Finding(harm, Severity.STOP, needs_flag=True) for harm in harms]
 
 
 def describe_takeovers(
-    selection: SelectionJson, stack: str, directory: str, services: Collection[str], verb: str
+    selection: SelectionJson, stack: str, directory: str, services: Collection[str], verb: str, git_failure: str
 ) -> list[str]:
     """Return the harm if a command in the project `directory` would `verb` those `services`."""
+    unchecked = {*selection.get("DeployedFromGit", ())}.intersection(services)
+    if git_failure and unchecked:
+        return [_describe_unchecked(stack, unchecked, verb, git_failure)]
+
     affected: dict[str, set[str]] = {}
     for deploy in selection.get("ForeignDeploys", ()):
         keys = {*deploy["Services"]}.intersection(services)
@@ -45,6 +54,15 @@ def describe_takeovers(
         "Use -p to give this project its own name."
     )
     return [escape_control_chars(text)]
+
+
+def _describe_unchecked(stack: str, services: Collection[str], verb: str, git_failure: str) -> str:
+    text = (
+        f"Stack {stack} may come from another repository or a newer commit, and this would {verb} "
+        f"{', '.join(sorted(services))}. Git cannot read this checkout to compare it: {git_failure.rstrip('.')}. "
+        "Try again when `git status` works here."
+    )
+    return escape_control_chars(text)
 
 
 def _is_namesake(deploy: ForeignDeployJson, stack: str, directory: str) -> bool:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from cli.api.client import DaemonClient
 from cli.consent import require_consent
 from cli.names.services import Service, compose_service_name
+from cli.stack.checkout.repository import describe_git_failure
 from cli.stack.checks.takeover import describe_takeovers
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import is_own_development_stack
@@ -22,9 +23,10 @@ def confirm_takeover(
     """Call it before the command would `verb` those of the `services` that its files cover."""
     if selector.files is None:
         return
-    directory = selector.files["Project"]["Directory"]
+    identity = selector.files["Project"]
+    directory = identity["Directory"]
     keys = {*map(compose_service_name, services)}.difference(selector.selection["Others"])
-    harms = describe_takeovers(selector.selection, stack, directory, keys, verb)
+    harms = describe_takeovers(selector.selection, stack, directory, keys, verb, describe_git_failure(identity))
     if not harms:
         return
 

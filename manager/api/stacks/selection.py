@@ -19,7 +19,7 @@ from common.responses.stacks import CommitHistoryJson, ForeignDeployJson, OwnDep
 from common.service_selection import FOLLOWED_DIRECTORY, SELECTION_FEATURE, SELECTION_RELEASE
 from common.text.git_addresses import is_same_repository
 from manager.api.base import Endpoints
-from manager.stacks.checkouts.project_deploys import list_foreign_deploys, list_own_deploys
+from manager.stacks.checkouts.project_deploys import list_foreign_deploys, list_own_deploys, list_services_from_git
 from manager.stacks.checkouts.unfetched_files import read_unfetched_files
 from manager.stacks.selection.coverage import find_needed_services, select_by_files
 from manager.state.cluster_version import check_cluster_version
@@ -51,6 +51,7 @@ class SelectionApi(Endpoints):
             "ForeignDeploys": [
                 _describe_foreign_deploy(each, project) for each in list_foreign_deploys(view, name, project)
             ],
+            "DeployedFromGit": sorted(list_services_from_git(view, name)),
             "UnfetchedFiles": read_unfetched_files(view, name),
         }
         return http.json_response(response)

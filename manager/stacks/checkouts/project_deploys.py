@@ -140,6 +140,12 @@ def list_dropped_services(view: StoreView, name: str, command: CommandFiles) -> 
     return {key for each in deploys for key in each.services} - declared
 
 
+def list_services_from_git(view: StoreView, name: str) -> set[str]:
+    """Return the services whose last deploy has recorded a repository or a commit, whichever project it came from."""
+    deploys = (each for each in read_project_deploys(view, name) if each.project.repository or each.source)
+    return {key for each in deploys for key in each.services}
+
+
 def list_foreign_deploys(view: StoreView, name: str, project: ProjectIdentity) -> list[ProjectDeploy]:
     """Return the deploys that are known to come from another repository, or from another directory of this one."""
     deploys = [each for each in read_project_deploys(view, name) if _is_foreign(each.project, project)]

@@ -1,8 +1,10 @@
 """Tests the stops for an older commit, for another repository and for unfetched files, with real clones."""
 
 import itertools
+import shutil
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -18,6 +20,7 @@ pytestmark = pytest.mark.long
 UP = "up -d"
 UNDO = "would undo it"
 TAKEOVER = "belongs to another project"
+UNCHECKED = "Git cannot read this checkout to compare it"
 POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 12345\n"
 SHALLOW = ("--depth=1",)
 
@@ -296,6 +299,116 @@ def test_directories_of_one_repository_clash_only_while_both_have_the_project(re
     assert TAKEOVER in clone.shoal(UP, 1)
     (root / "one/shop/compose.yaml").unlink()
     clone.deploy_quietly()
+
+
+def assume_other_owner(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", "/dev/null")  # the machine may trust every directory
+    monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
+
+
+@pytest.mark.parametrize("command", [UP, "down -v", "compose stop", "compose kill web", "compose rm -fs"])
+def test_unreadable_checkout_needs_the_flag(
+    remote: Remote, blog: Remote, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    shop = remote.clone()
+    shop.shoal("up --wait")
+    shop.shoal("stack strict off shop")
+    before = shop.service()
+    other = blog.clone()
+    assume_other_owner(monkeypatch)
+
+    output = other.shoal(command, 1)
+    assert f"--add safe.directory {other.directory}`" in output.partition(UNCHECKED)[2]
+    assert shop.service() == before
+    assert UNCHECKED in other.shoal(f"{command} --yes")
+
+
+def test_older_clone_stops_without_git(remote: Remote, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    older = remote.clone()
+    remote.release("2")
+    newer = remote.clone()
+    newer.git("remote", "remove", "origin")  # the commit alone is a record
+    newer.deploy_quietly()
+
+    monkeypatch.setenv("PATH", str(tmp_path / "empty"))
+    assert f"{UNCHECKED}: cannot run git" in older.shoal(UP, 1)
+    assert older.environment() == {"V": "2"}
+
+
+@pytest.mark.parametrize(("command", "query"), [(UP, "--verify"), (UP, "config"), ("down -v", "config")])
+def test_single_git_timeout_stops(remote: Remote, monkeypatch: pytest.MonkeyPatch, command: str, query: str) -> None:
+    older = remote.clone()
+    remote.release("2")
+    remote.clone().deploy_quietly()
+    run = subprocess.run
+    pending = [query]
+
+    def time_out_once(arguments: list[str], **options: Any) -> Any:
+        if pending and query in arguments:
+            pending.clear()
+            raise subprocess.TimeoutExpired(arguments, 20)
+        return run(arguments, **options)
+
+    monkeypatch.setattr(subprocess, "run", time_out_once)
+    assert UNCHECKED in older.shoal(command, 1)
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_unreadable_checkout_is_confirmed_once(
+    remote: Remote, blog: Remote, monkeypatch: pytest.MonkeyPatch, is_changed: bool
+) -> None:
+    laptop = remote.clone()
+    laptop.deploy_quietly()
+    if is_changed:
+        remote.release("2")
+    first = remote.clone()
+    remote.release("3")
+    second = remote.clone()
+    with monkeypatch.context() as patch:
+        assume_other_owner(patch)
+        first.shoal(f"{UP} --yes")
+        assert UNCHECKED not in second.shoal(UP)
+
+    remote.release("4")
+    remote.clone().shoal(UP)
+    assert UNDO in laptop.shoal(UP, 1)
+    assert TAKEOVER in blog.clone().shoal(UP, 1)
+
+
+def test_unreadable_checkout_changes_services_without_a_record(
+    remote: Remote, blog: Remote, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    blog.commit({"compose.yaml": "name: shop\nservices: {grafana: {image: app}}"})
+    blog.clone().deploy_quietly()
+    first = remote.clone()
+    remote.release("2")
+    second = remote.clone()
+
+    assume_other_owner(monkeypatch)
+    assert UNCHECKED not in first.shoal(UP) + second.shoal(UP) + first.shoal("down -v")
+
+
+def test_unreadable_checkout_changes_its_own_development_stack(remote: Remote, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(DeployTargetNode, "is_development", True)
+    laptop = remote.clone()
+    laptop.shoal(UP)
+
+    assume_other_owner(monkeypatch)
+    assert UNCHECKED not in laptop.shoal("compose stop") + laptop.shoal(UP)
+
+
+@pytest.mark.parametrize("has_empty_repository", [False, True])
+def test_directory_without_a_commit_is_not_compared(remote: Remote, has_empty_repository: bool) -> None:
+    export = remote.clone()
+    shutil.rmtree(export.directory / ".git")
+    if has_empty_repository:
+        export.git("init", "-q")
+    remote.release("2")
+    remote.clone().deploy_quietly()
+
+    assert UNCHECKED not in export.shoal(UP)
+    assert export.environment() == {"V": "1"}
 
 
 def write_build(checkout: Checkout, release: int, **files: str) -> None:
