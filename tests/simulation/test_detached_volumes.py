@@ -26,6 +26,7 @@ VAULT = Vault(bytes(32))
 POLICY = {"labels": {COMPOSE_MODE_LABEL: "true"}}
 DB = {"image": "db:1", "deploy": POLICY}
 PLAIN = DB | {"image": "plain:1"}  # without a VOLUME
+START_FIRST = DB | {"deploy": POLICY | {"update_config": {"order": "start-first"}}}
 TMPFS = DB | {"volumes": [{"type": "tmpfs", "target": "/data"}]}
 
 
@@ -85,7 +86,6 @@ class Shop(Simulation):
         (TMPFS, False, "another mount replaces it"),
         (PLAIN, False, "neither the file nor the image"),
         (DB | {"image": "db:2"}, True, "-V renews it"),
-        ({"image": "db:2", "deploy": POLICY | {"update_config": {"order": "start-first"}}}, False, "start-first"),
     ],
 )
 def test_deploy_names_detached_data_once(db: dict[str, Any] | None, renews: bool, cause: str) -> None:
@@ -95,6 +95,16 @@ def test_deploy_names_detached_data_once(db: dict[str, Any] | None, renews: bool
     assert "volume f00d on node node0" in note
     assert not shop.deploy(db, renew_volumes=renews)
     assert not Shop(has_data=False).deploy(db, renew_volumes=renews)
+
+
+def test_start_first_has_a_note_in_deploys_that_do_not_stop() -> None:
+    shop = Shop()
+    (note,) = shop.deploy(START_FIRST, keep_networks=True)
+    assert note.startswith("service db: an update or rollback detaches the data in /data, because start-first")
+
+    (note,) = shop.deploy(START_FIRST | {"image": "db:2"})
+    assert note.startswith("service db: this deploy detaches the data in /data, because start-first")
+    assert "volume f00d on node node0" in note
 
 
 def test_update_that_keeps_the_volume_has_no_note() -> None:

@@ -147,10 +147,15 @@ class ReplacementFinder:
         for each in detachments:
             report = each.volume.report
             spec = self._prepared.services.get(each.key)
-            if spec is None or each.cause is not Cause.REPLACED or not report.has_data:
+            if spec is None or not report.has_data:
                 continue
+
             new = _index_mounts(spec).get(report.path)
-            if new and self._starts_empty(spec, new):
+            if each.cause is Cause.NEW_START_FIRST:
+                yield Replacement(
+                    each.key, report.path, each.volume.name, Mount(type="volume", target=report.path), each
+                )
+            elif each.cause is Cause.REPLACED and new and self._starts_empty(spec, new):
                 yield Replacement(each.key, report.path, each.volume.name, new, each)
 
     def _is_checked_by_client(self, old: str, new: Mount) -> bool:
@@ -216,8 +221,7 @@ def describe_replacements(stack: str, replacements: Iterable[Replacement]) -> It
     for each in unique.values():
         yield (
             f"service {each.key} would start with {_describe_new(stack, each.new)}, which is new and empty, in place of its "
-            f"data at {each.target}. That data is in {_describe_old(stack, each)}. To keep it, mount it as before, or "
-            f"copy it first (docs/reference/services.md){_suggest_setting(stack, each)}"
+            f"data at {each.target}. That data is in {_describe_old(stack, each)}. {_suggest_remedy(stack, each)}"
         )
 
 
@@ -236,6 +240,13 @@ def _describe_old(stack: str, replacement: Replacement) -> str:
 def _describe_volume(stack: str, name: str) -> str:
     path = path_of_volume(stack, name)
     return f"volume {name} ({display_path(path)})" if path else f"volume {name}"
+
+
+def _suggest_remedy(stack: str, replacement: Replacement) -> str:
+    if replacement.detachment and replacement.detachment.cause is Cause.NEW_START_FIRST:
+        return "Each task that starts first gets such a volume. To keep the data, change `order: start-first` to `stop-first`"
+    setting = _suggest_setting(stack, replacement)
+    return f"To keep it, mount it as before, or copy it first (docs/reference/services.md){setting}"
 
 
 def _suggest_setting(stack: str, replacement: Replacement) -> str:

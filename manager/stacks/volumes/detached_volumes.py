@@ -38,6 +38,7 @@ class Cause(Enum):
     UNDECLARED = "because neither the file nor the image declares that volume anymore"
     UNKNOWN_IMAGE = "unless the image declares that VOLUME"
     START_FIRST = "because start-first gives the new task an empty volume"
+    NEW_START_FIRST = "because start-first gives each new task an empty volume"
 
 
 class AttachedVolume(NamedTuple):
@@ -62,14 +63,19 @@ def find_detachments(
     remaining = stack_services_by_id(planned, stack)
     for old in stack_services_by_id(view, stack).values():
         new = remaining.get(old.id)
-        if new is not None and new.spec_version == old.spec_version:
+        if new is not None and new.spec_version == old.spec_version and new.spec == old.spec:
             continue
 
         key = compose_service_key(old.spec.name, old.spec.labels)
         for volume in _find_attached_volumes(view, old):
             if new is None:
                 yield Detachment(key, volume, Cause.REMOVED)
-            elif cause := _find_cause(planned, old, new, volume, image_volumes.get(key), is_rollback=is_rollback):
+                continue
+
+            cause = _find_cause(planned, old, new, volume, image_volumes.get(key), is_rollback=is_rollback)
+            if cause in (None, Cause.START_FIRST) and _switches_to_start_first(view, planned, old, new, volume.task):
+                cause = Cause.NEW_START_FIRST
+            if cause:
                 yield Detachment(key, volume, cause)
 
 
@@ -116,14 +122,15 @@ def describe_detached_data(detachments: Iterable[Detachment]) -> Iterator[str]:
 
 def _describe(volume: AttachedVolume, cause: Cause) -> str:
     export = f"run `shoal run --rm -v {volume.name}:/data busybox tar -cC /data . >data.tar` on that node"
+    actor = "an update or rollback" if cause is Cause.NEW_START_FIRST else "this deploy"
     if cause is Cause.RENEWED:
         advice = f"To get it back, {export}"
-    elif cause is Cause.START_FIRST:
+    elif cause in (Cause.START_FIRST, Cause.NEW_START_FIRST):
         advice = f"Use stop-first to keep such data. To get it back before later updates delete it, {export}"
     else:
         advice = "To get it back, revert this change or roll it back, before any `down` or `up -V`"
     return (
-        f"this deploy detaches the data in {volume.report.path}, {cause.value}. "
+        f"{actor} detaches the data in {volume.report.path}, {cause.value}. "
         f"The data stays in volume {volume.name} on node {node_name(volume.node)}. {advice}"
     )
 
@@ -153,6 +160,8 @@ def _find_cause(
 ) -> Cause | None:
     """Return why the slot's next task does not mount the volume, or None if it does."""
     report = volume.report
+    if new.spec_version == old.spec_version:
+        return None
     if not can_inherit(new, report.service_id, report.spec_version):
         return Cause.RENEWED
     if not is_replaced_version(new, volume.task.spec_version.index):
@@ -173,6 +182,17 @@ def _find_cause(
     restores_image = is_rollback and _container(new).image != _container(old).image
     drops_mount = find_mount(_container(old), report.path) is not None
     return Cause.UNKNOWN_IMAGE if restores_image or drops_mount else None
+
+
+def _switches_to_start_first(view: StoreView, planned: StoreView, old: Service, new: Service, task: Task) -> bool:
+    """A switch counts even if the deploy replaces no task, because no later update, rollback or drain stops for a deployed order."""
+    if has_job_mode(new) or starts_replacement_first(view, old, task):
+        return False
+    if starts_replacement_first(planned, new, task):
+        return True
+
+    had_overlapping_rollbacks = starts_replacement_first(view, old, task, rollback=True)
+    return not had_overlapping_rollbacks and starts_replacement_first(planned, new, task, rollback=True)
 
 
 def _has_image_declared(view: StoreView, service: Service, volume: AnonymousVolume) -> bool:

@@ -196,6 +196,55 @@ def test_anonymous_volume_stops_only_with_data_and_is_named_once(laptop: Checkou
     assert laptop.shoal("up -d --yes").count("0123abcd") == int(has_data)
 
 
+def write_order(laptop: Checkout, order: str, image: str = "db:1", section: str = "update_config") -> None:
+    config = f"{{order: {order}}}" if order else "{}"
+    laptop.write({"compose.yaml": f"services: {{db: {{image: '{image}', deploy: {{{section}: {config}}}}}}}"})
+
+
+def deploy_with_image_volume(laptop: Checkout, order: str, *, has_data: bool = True) -> None:
+    write_order(laptop, order)
+    laptop.shoal("up --wait")
+    task = find_task(laptop)
+    volume = AnonymousVolume(task.service_id, "shop_db", task.slot, task.spec_version.index, "/db/data", has_data)
+    report(laptop, anonymous_volumes=[volume], current_anonymous_volumes={"0123abcd": volume})
+    status = replace(task.status, stateless=False, volume_paths=("/db/data",))
+    laptop.cluster.world.commit(PutObject(replace(task, status=status)))
+
+
+@pytest.mark.parametrize("image", ["db:1", "db:2"], ids=["order only", "with an update"])
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_switch_to_start_first_stops_if_an_image_volume_has_data(
+    laptop: Checkout, image: str, is_stopped: bool
+) -> None:
+    deploy_with_image_volume(laptop, "")
+    if is_stopped:
+        laptop.shoal("compose stop")
+
+    write_order(laptop, "start-first", image)
+    output = laptop.shoal("up -d", code=1)
+    assert (output.count(HARM), output.count("0123abcd"), laptop.revision()) == (1, 1, 1)
+    assert "change `order: start-first` to `stop-first`" in output
+
+    write_order(laptop, "stop-first", image)
+    assert HARM not in laptop.shoal("up -d")
+
+
+@pytest.mark.parametrize("section", ["update_config", "rollback_config"])
+def test_accepted_start_first_does_not_stop_again(laptop: Checkout, section: str) -> None:
+    deploy_with_image_volume(laptop, "stop-first")
+    write_order(laptop, "start-first", section=section)
+    assert HARM in laptop.shoal("up -d --yes")
+    write_order(laptop, "start-first", "db:2", section)
+    assert HARM not in laptop.shoal("up -d")
+
+
+@pytest.mark.parametrize(("order", "has_data"), [("start-first", True), ("", False)])
+def test_start_first_passes_if_deployed_or_without_data(laptop: Checkout, order: str, has_data: bool) -> None:
+    deploy_with_image_volume(laptop, order, has_data=has_data)
+    write_order(laptop, "start-first", "db:2")
+    assert HARM not in laptop.shoal("up -d")
+
+
 def write_sharers(laptop: Checkout, volume: str) -> None:
     mount = f"volumes: ['{volume}:/db/data']"
     services = f"db: {{image: db, {mount}}}, tool: {{image: migrate, profiles: [tools], {mount}}}"
