@@ -431,6 +431,21 @@ class RemovedService(Spec, frozen=True, kw_only=True):
     former_services: tuple[tuple[str, int], ...] = ()
 
 
+class DataWriter(Spec, frozen=True, kw_only=True):
+    """Records that an image has run on a volume or host path. `service_id` is "" once that service no longer runs it there."""
+
+    source: str
+    image: str
+    service_id: str = ""
+
+
+class DataWriters(Spec, frozen=True, kw_only=True):
+    """Lists writers in the order in which they started. Each change increments `generation`."""
+
+    generation: int = 0
+    writers: list[DataWriter] = []
+
+
 class DeployedFile(Spec, frozen=True, kw_only=True):
     """Lists the services that a compose file declared at its last deploy, and those that it had declared before."""
 
@@ -480,6 +495,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `project_ids`: the `ProjectIdentity.id` of each of those directories.
     - `file_sets`: the files that declare each service, in the order of their deploys (manager/stacks/selection/file_sets.py).
     - `removed_services`: those that deploys have removed, oldest first (manager/stacks/services/removed_services.py).
+    - `data_writers`: see manager/stacks/deploys/data_writers.py. Versions before 0.9.0 do not record them.
     - `enabled_services`: see manager/stacks/selection/enabled_services.py. Versions before 0.7.0 do not record them.
     - `projects`: see manager/stacks/selection/projects.py. Versions before 0.8.0 do not record them.
     - `ended_jobs`: see manager/state/stacks/ended_jobs.py. Versions before 0.8.0 do not record them.
@@ -521,6 +537,7 @@ class Stack(Object, frozen=True, kw_only=True):
     canceled_build: int = 0
     file_sets: list[FileSet] = []
     unfetched_files: dict[str, list[str]] = {}
+    data_writers: DataWriters = DataWriters()
 
     @property
     def current_revision(self) -> Revision:

@@ -7,7 +7,7 @@ from datetime import datetime
 import msgspec
 
 from common.model.base import EPOCH, Object, Spec
-from common.model.stack import ProjectDeploy, RemovedService, StackSpec
+from common.model.stack import DataWriters, ProjectDeploy, RemovedService, StackSpec
 
 
 class VariableExpression(Spec, frozen=True, kw_only=True):
@@ -69,16 +69,12 @@ class ServiceFootprint(Spec, frozen=True, kw_only=True):
     - `data_mounts`: the volume's name or the host path of each writable mount, by target.
     - `backups`: the schedules, by volume name.
     - `image`: the repository of its image, if it has data mounts.
-    - `pinned_image`: the image with its digest, which the service keeps when it returns to the same data.
-    - `service_id`: the removed service's, in a stored record.
     """
 
     database_ports: list[tuple[int, int]] = []
     data_mounts: dict[str, str] = {}
     backups: dict[str, str] = {}
     image: str = ""
-    pinned_image: str = ""
-    service_id: str = ""
 
 
 class StackVariables(Object, frozen=True, kw_only=True):
@@ -99,10 +95,13 @@ class StackVariables(Object, frozen=True, kw_only=True):
     footprints: dict[str, ServiceFootprint] = {}  # of the services that `down` or `rm` has removed, by compose key
     former_deploys: list[ProjectDeploy] = []  # see manager/stacks/checkouts/project_deploys.py
     unfetched_files: dict[str, list[str]] = {}  # see manager/stacks/checkouts/unfetched_files.py
+    data_writers: DataWriters = DataWriters()  # see manager/stacks/deploys/data_writers.py
 
     @property
     def is_empty(self) -> bool:
-        has_former_services = self.removed_services or self.footprints or self.former_deploys
+        has_former_services = (
+            self.removed_services or self.footprints or self.former_deploys or self.data_writers.writers
+        )
         has_records = self.sealed_sources or has_former_services or self.unapproved_user
         has_accepted_paths = any(self.checked_paths.values()) or any(self.unfetched_files.values())
         return not (self.variables or self.empty_files or self.is_lenient or has_records or has_accepted_paths)

@@ -14,21 +14,20 @@ import msgspec
 from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name, display_service_name
-from common.model import ContainerSpec, Deployment, Revision, Service, ServiceSpec, StackVariables
+from common.model import ContainerSpec, Deployment, Service, ServiceSpec, StackVariables
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
 from common.model.variables import ServiceFootprint
 from common.notation.backups import BACKUP_LABEL
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.database_ports import DatabasePort, find_database_ports
 from common.specs.volume_labels import REPROVISION_LABEL, mount_placement_labels
-from common.specs.volume_placement import has_volume_affinity
+from manager.stacks.deploys.data_writers import record_removed_writers
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
 from manager.stacks.revisions import find_stack
 from manager.stacks.selection.coverage import find_services_by_key
 from manager.stacks.services.removed_services import MAX_REMOVED_SERVICES
 from manager.stacks.variables.pending_record import with_updated_record
 from manager.stacks.variables.variable_scope import find_variables_record
-from manager.state.kept_images import find_image_to_record
 from manager.state.previews.previews import find_group_of_stack
 from manager.store.base import Change, StoreView
 
@@ -49,9 +48,7 @@ def find_deployed_footprints(view: StoreView, prepared: PreparedDeployment) -> D
 
     record = find_variables_record(view, prepared.name)
     removed = _without_outdated(view, prepared.name, record.footprints if record else {})
-    for key, footprint in _find_in_revision(view, prepared.name, prepared.services.keys() - current.keys()).items():
-        recorded = removed.get(key, ServiceFootprint())
-        removed[key] = replace(footprint, pinned_image=recorded.pinned_image)
+    removed |= _find_in_revision(view, prepared.name, prepared.services.keys() - current.keys())
     return DeployedFootprints(current, {key: each for key, each in removed.items() if key not in current})
 
 
@@ -62,23 +59,7 @@ def _without_outdated(view: StoreView, name: str, footprints: Footprints) -> Foo
         return dict(footprints)
 
     outdated = {each.name for each in stack.removed_services}
-    return {
-        key: _without_replaced_image(each, stack.current_revision, key)
-        for key, each in footprints.items()
-        if cluster_service_name(name, key) not in outdated
-    }
-
-
-def _without_replaced_image(footprint: ServiceFootprint, revision: Revision, key: str) -> ServiceFootprint:
-    """Forget the recorded image if a later deploy has used another one, because returning to it could be a downgrade."""
-    progress = revision.progress.get(key)
-    if progress and progress.service_id == footprint.service_id:
-        return footprint  # no deploy has created the service again
-
-    deployed = revision.images.get(key)
-    if deployed is None or footprint.pinned_image.endswith(f"@{deployed.digest}"):
-        return footprint
-    return replace(footprint, pinned_image="")
+    return {key: each for key, each in footprints.items() if cluster_service_name(name, key) not in outdated}
 
 
 def _find_in_revision(view: StoreView, name: str, keys: Collection[str]) -> Footprints:
@@ -100,15 +81,7 @@ def describe_footprint(spec: ServiceSpec) -> ServiceFootprint:
         data_mounts={posixpath.normpath(target): source for target, source in sources.items()},
         backups=dict(list_backup_schedules(spec)),
         image=image_repository(spec) if sources else "",
-        pinned_image=find_image_to_record(spec.task_template) if sources else "",
     )
-
-
-def find_former_image(removed: ServiceFootprint, spec: ServiceSpec) -> str:
-    """Return the removed service's image if `spec` returns to data that has no placement to record it, such as an external volume."""
-    placed = {mount.source for mount in list_mounts(spec) if has_volume_affinity(spec.mode, mount)}
-    unplaced = {*describe_footprint(spec).data_mounts.values()} - placed
-    return "" if unplaced.isdisjoint(removed.data_mounts.values()) else removed.pinned_image
 
 
 def image_repository(spec: ServiceSpec) -> str:
@@ -142,7 +115,7 @@ def list_backup_schedules(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
 def with_removed_footprints(
     view: StoreView, stack: str, changes: Sequence[Change], removed: Collection[str], *, forgets: bool
 ) -> Sequence[Change]:
-    """Add the record to `changes`, which affect only the stack's variables. `removed` has full service names.
+    """Add the record and the data writers to `changes`, which affect only the stack's variables. `removed` has full service names.
 
     With `forgets`, the records of those services are deleted instead, and all records if no service stays.
     """
@@ -158,15 +131,12 @@ def with_removed_footprints(
             footprints |= _describe_removed(leaving)
         elif leaving.keys() == services.keys():
             footprints = {}
+        record = record_removed_writers(view, record, removed, forgets=forgets)
         return replace(record, footprints=dict([*footprints.items()][-MAX_REMOVED_SERVICES:]))
 
     return with_updated_record(view, stack, changes, update)
 
 
 def _describe_removed(services: Mapping[str, Service]) -> Footprints:
-    footprints = {}
-    for key, service in services.items():
-        footprint = describe_footprint(service.spec)
-        if footprint != ServiceFootprint():
-            footprints[key] = replace(footprint, service_id=service.id)
-    return footprints
+    footprints = {key: describe_footprint(service.spec) for key, service in services.items()}
+    return {key: each for key, each in footprints.items() if each != ServiceFootprint()}

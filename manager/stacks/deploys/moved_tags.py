@@ -10,7 +10,7 @@ Services without data stay on the release of a service that keeps their image, s
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -20,12 +20,12 @@ from common.compose.images import FOLLOW_ALL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.model import PinnedImage, Service, ServiceSpec
+from common.model.stack import DataWriters
 from common.one_off import ONE_OFF_LABEL
 from common.text.image_reference import ImageReference, parse_reference
-from manager.stacks.deploys.footprints import find_deployed_footprints, find_former_image
+from manager.stacks.deploys.data_writers import find_data_writers, list_latest_images, read_image
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_last_image_change
-from manager.stacks.selection.coverage import find_services_by_key
 from manager.state.software import is_data_store
 from manager.state.volumes.data_images import find_previous_images, has_service_data
 from manager.store.base import StoreView
@@ -60,17 +60,23 @@ class _ResolvedTag(NamedTuple):
     new: PinnedImage
 
 
-def apply_moved_tag_policy(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
-    """Return the deployment with the previous digests that its services keep, and a note for each moved tag."""
+def apply_moved_tag_policy(
+    view: StoreView, prepared: PreparedDeployment, declared: Mapping[str, ServiceSpec]
+) -> PreparedDeployment:
+    """Return the deployment with the previous digests that its services keep, and a note for each moved tag.
+
+    `declared` has all services of the project, including those that the command does not select.
+    """
     deployment = prepared.deployment
-    resolved = [*_list_resolved_tags(view, prepared)]
+    writers = find_data_writers(view, prepared.name)
+    resolved = [*_list_resolved_tags(view, prepared, writers)]
     moved = [MovedTag(key, tag, old, new) for key, tag, old, new in resolved if old and old.digest != new.digest]
     kept = [tag for tag in moved if _keeps_image(view, prepared, prepared.services[tag.key], tag)]
 
     images = {tag.key: tag.old for tag in kept}
     notes = []
     followers: defaultdict[str, list[str]] = defaultdict(list)
-    keepers = [*kept, *_find_unselected_keepers(view, prepared, resolved)]
+    keepers = [*kept, *_find_unselected_keepers(view, prepared, declared, writers, resolved)]
     named = {*deployment.only} - {*deployment.dependencies}
     for each in resolved:
         keeper = _find_keeper(each, keepers)
@@ -97,24 +103,40 @@ def _keeps_image(view: StoreView, prepared: PreparedDeployment, spec: ServiceSpe
 
 
 def _find_unselected_keepers(
-    view: StoreView, prepared: PreparedDeployment, resolved: Sequence[_ResolvedTag]
+    view: StoreView,
+    prepared: PreparedDeployment,
+    declared: Mapping[str, ServiceSpec],
+    writers: DataWriters,
+    resolved: Sequence[_ResolvedTag],
 ) -> Iterator[MovedTag]:
     """Yield the services outside a partial deploy that would keep their image in a whole one."""
     if not prepared.deployment.only:
         return
     tags = {each.reference: each for each in resolved}
-    for service in view.find(Service, "stack", prepared.name):
-        spec = service.spec
-        key = compose_service_key(spec.name, spec.labels)
-        if key in prepared.services or ONE_OFF_LABEL in spec.labels or not has_service_data(view, spec):
+    for key, spec, existing in _list_known_services(view, prepared.name, declared):
+        if key in prepared.services or not has_service_data(view, spec):
             continue
-        for tag in tags.values():
-            old = _find_previous_pin(find_previous_images(view, spec, service), service, tag.reference, tag.new)
+        image = read_image(spec)
+        if image and (tag := tags.get(image._replace(digest="") if existing else image)):
+            old = _find_previous_pin(view, writers, spec, existing, tag.reference, tag.new)
             if old is None or old.digest == tag.new.digest:
                 continue
             moved = MovedTag(tag.key, tag.reference, old, tag.new)
             if _keeps_image(view, prepared, spec, moved):
                 yield moved._replace(key=key)
+
+
+def _list_known_services(
+    view: StoreView, stack: str, declared: Mapping[str, ServiceSpec]
+) -> Iterator[tuple[str, ServiceSpec, Service | None]]:
+    """Yield the key and spec of each existing service, and of each absent one that the next `up` would create."""
+    services = (each for each in view.find(Service, "stack", stack) if ONE_OFF_LABEL not in each.spec.labels)
+    existing = {compose_service_key(each.spec.name, each.spec.labels): each for each in services}
+    for key, service in existing.items():
+        yield key, service.spec, service
+    for key, spec in declared.items():
+        if key not in existing:
+            yield key, spec, None
 
 
 def _find_keeper(tag: _ResolvedTag, keepers: Sequence[MovedTag]) -> MovedTag | None:
@@ -125,11 +147,9 @@ def _find_keeper(tag: _ResolvedTag, keepers: Sequence[MovedTag]) -> MovedTag | N
     return next((keeper for keeper in candidates if keeper.old.digest == tag.old.digest), None)
 
 
-def _list_resolved_tags(view: StoreView, prepared: PreparedDeployment) -> Iterator[_ResolvedTag]:
+def _list_resolved_tags(view: StoreView, prepared: PreparedDeployment, writers: DataWriters) -> Iterator[_ResolvedTag]:
     deployment = prepared.deployment
     deployed = {service.spec.name: service for service in view.find(Service, "stack", prepared.name)}
-    absent = deployment.resolved_tags.keys() - find_services_by_key(view, prepared.name).keys()
-    removed = find_deployed_footprints(view, prepared).removed if absent else {}
     for key, spec in prepared.services.items():
         container = spec.task_template.container_spec
         new = deployment.images.get(key)
@@ -138,21 +158,25 @@ def _list_resolved_tags(view: StoreView, prepared: PreparedDeployment) -> Iterat
         if not runtime_policy(spec.labels).is_deployed_with_project:
             continue
 
-        existing = deployed.get(spec.name)
-        images = [*find_previous_images(view, spec, existing)]
-        if key in removed and (former := find_former_image(removed[key], spec)):
-            images.append(former)
-
         reference = parse_reference(container.image).with_default_tag()
-        yield _ResolvedTag(key, reference, _find_previous_pin(images, existing, reference, new), new)
+        old = _find_previous_pin(view, writers, spec, deployed.get(spec.name), reference, new)
+        yield _ResolvedTag(key, reference, old, new)
 
 
 def _find_previous_pin(
-    images: Iterable[str], existing: Service | None, tag: ImageReference, new: PinnedImage
+    view: StoreView,
+    writers: DataWriters,
+    spec: ServiceSpec,
+    existing: Service | None,
+    tag: ImageReference,
+    new: PinnedImage,
 ) -> PinnedImage | None:
-    """Return what `tag` stood for among the `images` that the service or its data last used."""
+    """Return what `tag` stood for in the service or, if it does not exist, in the last writer of its data."""
+    images = [*find_previous_images(view, spec, existing)]
     platforms = new.platforms
-    if existing is not None:
+    if existing is None:
+        images += list_latest_images(writers, spec)
+    else:
         placement = existing.spec.task_template.placement
         platforms = placement.platforms if placement else []
 

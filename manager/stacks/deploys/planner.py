@@ -24,6 +24,7 @@ from manager.loops.tasks.reaper import service_removal_changes
 from manager.stacks.checkouts.project_deploys import record_project_deploy
 from manager.stacks.checkouts.project_directories import record_project_directory
 from manager.stacks.checkouts.unfetched_files import record_unfetched_files
+from manager.stacks.deploys.data_writers import record_deployed_writers
 from manager.stacks.deploys.direct_changes import merge_direct_changes, record_adopted_routes
 from manager.stacks.deploys.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.deploys.mounted_files import find_file_object, plan_mounted_file, with_file_id, with_service_files
@@ -138,7 +139,7 @@ def plan_deploy(
 
         check_preview_conflicts(view, prepared)
     check_no_clashes(view, prepared, staying.undeclared)
-    prepared = apply_moved_tag_policy(view, prepared)
+    prepared = apply_moved_tag_policy(view, prepared, whole.services)
     merged = merge_direct_changes(view, prepared, vault, live_specs, restored)
     prepared = prepared._replace(services=merged.specs)
     prepared = nest_project_volumes(view, prepared, is_rollback=bool(restored))
@@ -189,6 +190,7 @@ def plan_deploy(
     if keeps_release:
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
     revised = record_removed_services(view, planner.planned_view, revised)
+    revised = record_deployed_writers(view, planner.planned_view, revised)
     revised = record_published_names(planner.planned_view, revised)
     revised = record_checked_paths(revised, requested.checked_paths)
     failover_notes = _describe_blocked_failovers(planner.planned_view, revised, prepared)
@@ -304,7 +306,7 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
     prepared = restrict_to_selected_services(keep_services_with_bind_mounts(view, prepared))
     # A one-off command has to name its service, so that is no request for a newer release than its server has.
     prepared = prepared._replace(deployment=replace(prepared.deployment, dependencies=[key]))
-    prepared = apply_moved_tag_policy(view, prepared)
+    prepared = apply_moved_tag_policy(view, prepared, whole.services)
     requested = prepared  # the job's random name must not appear in a stop
     prepared = prepared._replace(
         deployment=replace(prepared.deployment, keep_networks=True),

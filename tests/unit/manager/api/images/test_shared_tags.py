@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Node, Service
+from common.model import Node, Service, Stack, StackVariables
 from common.model.volume_placement import VolumePlacement, VolumePlacementSpec
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS
@@ -181,3 +181,122 @@ async def test_down_of_one_service_records_the_image_that_it_ran_instead_of_the_
 
     await remove(manager, f"{STACKS}/shop/services?service=shop_app")
     assert (await deploy(manager, "kong", "3", Project=SHARED))["app"] == "1"
+
+
+APP = SHARED["services"]["app"]
+MIGRATE = SHARED["services"]["migrate"]
+
+
+async def deploy_services(manager: Api, release: str, services: dict[str, Any], **fields: Any) -> dict[str, str]:
+    """Deploy a project with shared data and these services, and return the release of each service."""
+    project = {**SHARED, "services": services}
+    images = {key: {"Digest": "sha256:" + release * 64} for key in services}
+    tags = dict.fromkeys(services, "1970-01-01T00:00:00Z")
+    releases = await deploy(manager, "kong", release, Project=project, Images=images, ResolvedTags=tags, **fields)
+    await manager.settle()
+    return releases
+
+
+async def update_directly(manager: Api, name: str, release: str) -> None:
+    service = await manager.get(f"/services/{name}")
+    service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "kong:latest@sha256:" + release * 64
+    await manager.post(f"/services/{name}/update", service["Spec"], version=str(service["Version"]["Index"]))
+
+
+@pytest.mark.parametrize("removals", [[], [f"{STACKS}/shop"], [f"{STACKS}/shop/services?service=shop_app"]])
+async def test_renamed_service_keeps_the_image_of_its_shared_data(manager: Api, removals: list[str]) -> None:
+    await deploy(manager, "kong", "1", Project=SHARED)
+    await remove(manager, *removals)
+    assert await deploy_services(manager, "2", {"db": APP, "migrate": MIGRATE}) == {"db": "1", "migrate": "1"}
+
+
+@pytest.mark.parametrize("removals", [[], [f"{STACKS}/shop"]])
+async def test_service_that_a_deploy_removed_returns_with_its_image(manager: Api, removals: list[str]) -> None:
+    await deploy(manager, "kong", "1", Project=SHARED)
+    assert await deploy_services(manager, "1", {"migrate": MIGRATE}) == {"migrate": "1"}
+    assert not manager.store.view().count(StackVariables)
+
+    await remove(manager, *removals)
+    assert await deploy(manager, "kong", "2", Project=SHARED) == {"app": "1", "migrate": "1"}
+
+
+async def test_service_returns_with_the_image_that_another_service_has_run_on_its_data_since(manager: Api) -> None:
+    await deploy(manager, "kong", "1", Project=SHARED)
+    await remove(manager, f"{STACKS}/shop")
+    await deploy_services(manager, "2", {"db": APP}, MovedTags="follow")
+    await deploy_services(manager, "2", {"migrate": MIGRATE})
+    assert await deploy_services(manager, "3", {"app": APP}) == {"app": "2"}
+
+
+@pytest.mark.parametrize("upgraded", ["app", "worker"])
+@pytest.mark.parametrize("removal", ["", "/services?service=shop_{}"])
+async def test_writer_that_was_not_upgraded_does_not_downgrade_the_other(
+    manager: Api, upgraded: str, removal: str
+) -> None:
+    services = {"app": APP, "worker": APP}
+    await deploy_services(manager, "1", services)
+    await deploy_services(manager, "2", services, Only=[upgraded], MovedTags="follow")
+    await remove(manager, f"{STACKS}/shop{removal.format(upgraded)}")
+    assert (await deploy_services(manager, "3", services))[upgraded] == "2"
+
+
+@pytest.mark.parametrize(("removal", "release"), [(f"{STACKS}/shop", "2"), ("/services/shop_app", "3")])
+async def test_direct_update_is_never_undone_by_the_recorded_image(manager: Api, removal: str, release: str) -> None:
+    await deploy(manager, "kong", "1", Project=SHARED)
+    await remove(manager, f"{STACKS}/shop")
+    await deploy(manager, "kong", "1", Project=SHARED)
+    await update_directly(manager, "shop_app", "2")
+    await remove(manager, removal)
+    assert (await deploy(manager, "kong", "3", Project=SHARED))["app"] == release
+
+
+async def test_image_is_forgotten_once_another_tag_has_run_on_the_data(manager: Api) -> None:
+    await deploy_services(manager, "1", {"app": APP})
+    await deploy_services(manager, "2", {"app": {**APP, "image": "kong:4"}})
+    await remove(manager, f"{STACKS}/shop")
+    assert await deploy_services(manager, "2", {"app": APP}) == {"app": "2"}
+
+
+async def test_down_with_volumes_leaves_no_record(manager: Api) -> None:
+    await deploy(manager, "kong", "1", Project=SHARED)
+    await remove(manager, f"{STACKS}/shop")
+    await deploy(manager, "kong", "1", Project=SHARED)
+    await remove(manager, f"{STACKS}/shop?volumes=1")
+    assert not manager.store.view().count(StackVariables)
+
+
+async def test_unchanged_deploy_and_removal_of_a_service_without_data_write_no_record(manager: Api) -> None:
+    await deploy(manager, "kong", "1", Project=SHARED)
+    (before,) = manager.store.view().all(Stack)
+    await deploy(manager, "kong", "2", Project=SHARED)
+    await remove(manager, f"{STACKS}/shop/services?service=shop_migrate")
+
+    (after,) = manager.store.view().all(Stack)
+    assert after.data_writers == before.data_writers
+    assert not manager.store.view().count(StackVariables)
+
+
+@pytest.mark.parametrize("action", ["", "/run"])
+@pytest.mark.parametrize("volume", [NFS, {}], ids=["shared", "local"])
+@pytest.mark.parametrize(
+    ("server_image", "policy", "release"),
+    [("kong", "keep official", "1"), ("kong", "follow", "2"), ("kong:4", "keep official", "2")],
+)
+async def test_job_gets_the_release_with_which_its_absent_server_will_return(
+    manager: Api, action: str, volume: dict[str, Any], server_image: str, policy: str, release: str
+) -> None:
+    if volume:
+        await deploy(manager, "kong", "1", Project=SHARED)
+        await remove(manager, f"{STACKS}/shop")
+    else:
+        spec = VolumePlacementSpec(name="shop_data")
+        images = ["kong:latest@sha256:" + "1" * 64]
+        await manager.store.commit(
+            [PutObject(VolumePlacement(id="shop_data", spec=spec, primary=NODE, writer_images=images))]
+        )
+
+    project = {"services": {"app": {**APP, "image": server_image}, "migrate": MIGRATE}, "volumes": {"data": volume}}
+    fields: dict[str, Any] = {"Project": project, "MovedTags": policy}
+    job = await deploy(manager, "kong", "2", action=action, Only=["migrate"], Dependencies=["migrate"], **fields)
+    assert [*job.values()] == [release]
+    assert (await deploy(manager, "kong", "2", **fields))["app"] == release
