@@ -436,6 +436,7 @@ class DataWriter(Spec, frozen=True, kw_only=True):
 
     source: str
     image: str
+    service_name: str
     service_id: str = ""
 
 

@@ -6,15 +6,17 @@ removal, or when a service uses the name again. The request for a preview's data
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL, anonymous_volume_pattern
-from common.model import Config, Network, Node, Preview, Secret, Service, Stack, Task, Volume
+from common.model import Config, Network, Node, Preview, Secret, Service, Stack, StackVariables, Task, Volume
 from common.preview_data import read_preview_id
 from manager.loops.base import Requeue, TaskEvent
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.tasks.slots import task_lifecycle_changed
-from manager.store.base import Change, DeleteObject, ObjectChange, StoreView
+from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 
 
 class StackGarbageCollector:
@@ -55,7 +57,7 @@ class StackGarbageCollector:
                 return []
             records = view.find(Stack, "name", stack)
             # no revisions: awaiting its first GitOps sync
-            return [DeleteObject(record) for record in records if record.revisions]
+            return [change for record in records if record.revisions for change in _delete_stack(view, record)]
         networks = [n for n in view.find(Network, "pending_delete", "true") if not _is_network_needed(view, n)]
         secrets = [s for s in view.find(Secret, "pending_delete", "true") if not find_references(view, "secret", s.id)]
         configs = [c for c in view.find(Config, "pending_delete", "true") if not find_references(view, "config", c.id)]
@@ -66,6 +68,15 @@ class StackGarbageCollector:
             *map(DeleteObject, configs),
             *map(DeleteObject, volumes),
         ]
+
+
+def _delete_stack(view: StoreView, stack: Stack) -> Iterator[Change]:
+    """Also replace an older copy of the data's writers, which would become current (manager/stacks/deploys/data_writers.py)."""
+    yield DeleteObject(stack)
+    for variables in view.find(StackVariables, "name", stack.spec.name):
+        is_outdated = 0 < variables.data_writers.generation < stack.data_writers.generation
+        if is_outdated and variables.spec.name == stack.spec.name:
+            yield PutObject(replace(variables, data_writers=stack.data_writers))
 
 
 def _is_network_needed(view: StoreView, network: Network) -> bool:

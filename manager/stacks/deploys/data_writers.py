@@ -1,7 +1,7 @@
-"""Records the images that have run on a stack's data that has no placement to record them, such as an external or NFS volume.
+"""Records the images that have run on a stack's volumes and host paths, in the order in which they started.
 
-The record lists the writers of each volume and host path in the order in which they started. A service that is new to the data keeps
-the latest one's image (manager/stacks/deploys/moved_tags.py).
+A service that returns to its data keeps its own image, unless another one has replaced it there. A service that is new to the data
+keeps the latest writer's (manager/stacks/deploys/moved_tags.py).
 
 A deploy stores the record in the stack, because a write to the stack's variables would trigger a GitOps deploy. `down` and `rm` store
 it with the variables, which outlast the stack. The copy with the higher generation is the current one.
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument
 from common.model import ContainerSpec, Service, ServiceSpec, Stack, StackVariables
+from common.model.shared import Mount
 from common.model.stack import DataWriter, DataWriters
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.project_mounts import is_unpinned_project_file
@@ -23,6 +24,7 @@ from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.revisions import find_stack
 from manager.stacks.services.renames import stack_services_by_id
 from manager.stacks.variables.variable_scope import find_variables_record
+from manager.state.volumes.data_images import list_placement_images
 from manager.store.base import StoreView
 
 MAX_FORMER_WRITERS = 200  # per stack
@@ -35,17 +37,34 @@ def find_data_writers(view: StoreView, stack: str) -> DataWriters:
     record = max(copies, key=lambda each: each.generation, default=DataWriters())
 
     services = stack_services_by_id(view, stack)
-    # `service rm` records nothing, and a direct update may have preceded it.
-    unknown = [_without_digest(each) for each in record.writers if each.service_id and each.service_id not in services]
-    return _with_running(record, [*_list_writers(services.values()), *unknown])
+    running = _list_writers(services.values())
+    removed = (each for each in record.writers if each.service_id and each.service_id not in services)
+
+    # `service rm` records nothing, and a direct update may have preceded it. Only a running writer still tells the digest.
+    in_use = {(each.source, _tag_of(each)) for each in running}
+    unknown = [
+        replace(each, image=_tag_of(each), service_id="")
+        for each in removed
+        if (each.source, _tag_of(each)) not in in_use
+    ]
+    return _with_running(record, [*running, *unknown])
 
 
-def list_latest_images(record: DataWriters, spec: ServiceSpec) -> list[str]:
-    """Return the image of each tag that last started on the data of `spec`, if its digest is known."""
-    sources = _list_unplaced_sources(spec)
-    images = (parse_reference(each.image) for each in record.writers if each.source in sources)
-    by_tag = {image._replace(digest=""): image for image in images}
-    return [str(image) for image in by_tag.values() if image.digest]
+def list_latest_images(view: StoreView, record: DataWriters, spec: ServiceSpec) -> list[str]:
+    """Return the image of each tag with which the absent service `spec` would return to its data, if its digest is known."""
+    placed = {mount.source for mount in _list_volume_mounts(spec) if has_volume_affinity(spec.mode, mount)}
+    sources = _list_sources(spec) - {source for source in placed if not _is_record_current(view, record, source)}
+    writers = [each for each in record.writers if each.source in sources]
+    own = [each for each in writers if each.service_name == spec.name]
+
+    by_tag = {_tag_of(each): each.image for each in (*writers, *own)}
+    return [image for tag, image in by_tag.items() if image != tag]
+
+
+def _is_record_current(view: StoreView, record: DataWriters, source: str) -> bool:
+    """The volume's placement also reflects its deletion, a restore and other stacks, but has neither an order nor service names."""
+    images = {str(parse_reference(image).with_default_tag()) for image in list_placement_images(view, source)}
+    return bool(images) and images <= {each.image for each in record.writers if each.source == source}
 
 
 def record_deployed_writers(view: StoreView, planned: StoreView, stack: Stack) -> Stack:
@@ -110,8 +129,8 @@ def _without_oldest(writers: Sequence[DataWriter]) -> list[DataWriter]:
     return [each for index, each in enumerate(writers) if index not in dropped]
 
 
-def _without_digest(writer: DataWriter) -> DataWriter:
-    return DataWriter(source=writer.source, image=writer.image.partition("@")[0])
+def _tag_of(writer: DataWriter) -> str:
+    return writer.image.partition("@")[0]
 
 
 def _list_writers(services: Iterable[Service]) -> list[DataWriter]:
@@ -120,18 +139,17 @@ def _list_writers(services: Iterable[Service]) -> list[DataWriter]:
 
 
 def _describe_writers(service: Service) -> Iterator[DataWriter]:
-    sources = _list_unplaced_sources(service.spec)
+    sources = _list_sources(service.spec)
     if sources and (image := read_image(service.spec)):
         for source in sorted(sources):
-            yield DataWriter(source=source, image=str(image), service_id=service.id)
+            yield DataWriter(source=source, image=str(image), service_name=service.spec.name, service_id=service.id)
 
 
-def _list_unplaced_sources(spec: ServiceSpec) -> set[str]:
-    sources = {}
+def _list_sources(spec: ServiceSpec) -> set[str]:
+    return {*(mount.source for mount in _list_volume_mounts(spec)), *writable_host_paths(spec.task_template).values()}
+
+
+def _list_volume_mounts(spec: ServiceSpec) -> Iterator[Mount]:
     for mount in (spec.task_template.container_spec or ContainerSpec()).mounts:
-        if mount.type != "volume" or mount.anonymous or mount.read_only or is_unpinned_project_file(mount):
-            continue
-        if not has_volume_affinity(spec.mode, mount):
-            sources[mount.target] = mount.source
-    sources |= writable_host_paths(spec.task_template)
-    return {*sources.values()}
+        if mount.type == "volume" and not (mount.anonymous or mount.read_only or is_unpinned_project_file(mount)):
+            yield mount

@@ -175,7 +175,7 @@ def _find_previous_pin(
     images = [*find_previous_images(view, spec, existing)]
     platforms = new.platforms
     if existing is None:
-        images += list_latest_images(writers, spec)
+        images = [*list_latest_images(view, writers, spec), *images]
     else:
         placement = existing.spec.task_template.placement
         platforms = placement.platforms if placement else []

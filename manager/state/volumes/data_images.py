@@ -44,13 +44,17 @@ def find_previous_images(view: StoreView, spec: ServiceSpec, existing: Service |
         return
 
     for source in _written_volumes(spec):
-        for name in sorted(volumes_for_mount_source(view, source)):
-            placement = find_volume_placement(view, name)
-            if placement and not placement.pending_removal:
-                yield from placement.writer_images
+        yield from list_placement_images(view, source)
     for pin in find_path_pins(view, writable_host_paths(spec.task_template).values()):
         if pin.writer_image:
             yield pin.writer_image
+
+
+def list_placement_images(view: StoreView, source: str) -> Iterator[str]:
+    for name in sorted(volumes_for_mount_source(view, source)):
+        placement = find_volume_placement(view, name)
+        if placement and not placement.pending_removal:
+            yield from placement.writer_images
 
 
 def merge_writer_images(recorded: list[str], current: list[str]) -> list[str]:

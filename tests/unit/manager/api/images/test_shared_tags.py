@@ -187,9 +187,11 @@ APP = SHARED["services"]["app"]
 MIGRATE = SHARED["services"]["migrate"]
 
 
-async def deploy_services(manager: Api, release: str, services: dict[str, Any], **fields: Any) -> dict[str, str]:
-    """Deploy a project with shared data and these services, and return the release of each service."""
-    project = {**SHARED, "services": services}
+async def deploy_services(
+    manager: Api, release: str, services: dict[str, Any], volumes: dict[str, Any] = SHARED["volumes"], **fields: Any
+) -> dict[str, str]:
+    """Deploy a project with these services, by default on shared data, and return the release of each service."""
+    project = {"services": services, "volumes": volumes}
     images = {key: {"Digest": "sha256:" + release * 64} for key in services}
     tags = dict.fromkeys(services, "1970-01-01T00:00:00Z")
     releases = await deploy(manager, "kong", release, Project=project, Images=images, ResolvedTags=tags, **fields)
@@ -300,3 +302,61 @@ async def test_job_gets_the_release_with_which_its_absent_server_will_return(
     job = await deploy(manager, "kong", "2", action=action, Only=["migrate"], Dependencies=["migrate"], **fields)
     assert [*job.values()] == [release]
     assert (await deploy(manager, "kong", "2", **fields))["app"] == release
+
+
+@pytest.mark.parametrize(("old", "new"), [("1", "2"), ("2", "1")])
+@pytest.mark.parametrize("removal", ["", "/services?service=shop_app"])
+async def test_other_writer_of_a_local_volume_does_not_downgrade_a_service(
+    manager: Api, old: str, new: str, removal: str
+) -> None:
+    services = {"app": APP, "worker": APP}
+    placement = VolumePlacement(id="shop_data", spec=VolumePlacementSpec(name="shop_data"), primary=NODE)
+    await manager.store.commit([PutObject(placement)])
+    await deploy_services(manager, old, services, {"data": {}})
+    await deploy_services(manager, new, services, {"data": {}}, Only=["app"], MovedTags="follow")
+
+    await remove(manager, f"{STACKS}/shop{removal}")
+    assert await deploy_services(manager, "3", services, {"data": {}}) == {"app": new, "worker": old}
+
+
+async def test_image_of_a_restored_volume_wins_over_the_stacks_record(manager: Api) -> None:
+    await deploy_services(manager, "2", {"app": APP}, {"data": {}})
+    await remove(manager, f"{STACKS}/shop")
+    spec = VolumePlacementSpec(name="shop_data")
+    restored = VolumePlacement(
+        id="shop_data", spec=spec, primary=NODE, writer_images=["kong:latest@sha256:" + "1" * 64]
+    )
+    await manager.store.commit([PutObject(restored)])
+    assert await deploy_services(manager, "3", {"app": APP}, {"data": {}}) == {"app": "1"}
+
+
+@pytest.mark.parametrize("upgraded", ["db1", "db2"])
+async def test_services_that_share_only_one_of_their_volumes_keep_their_own_images(manager: Api, upgraded: str) -> None:
+    def mounting(*names: str) -> dict[str, Any]:
+        return {**APP, "volumes": [{"type": "volume", "source": name, "target": f"/{name}"} for name in names]}
+
+    volumes = {name: {"driver_opts": {**NFS["driver_opts"], "device": f":/{name}"}} for name in ("a", "b", "dumps")}
+    services = {"db1": mounting("a", "dumps"), "db2": mounting("b", "dumps")}
+    await deploy_services(manager, "1", services, volumes)
+    await deploy_services(manager, "2", services, volumes, Only=[upgraded], MovedTags="follow")
+
+    await remove(manager, f"{STACKS}/shop")
+    assert await deploy_services(manager, "3", services, volumes) == {"db1": "1", "db2": "1", upgraded: "2"}
+
+
+async def test_removal_of_a_stacks_last_service_does_not_revive_an_earlier_record(manager: Api) -> None:
+    await deploy_services(manager, "1", {"app": APP})
+    await remove(manager, f"{STACKS}/shop")
+    await deploy_services(manager, "2", {"app": APP}, MovedTags="follow")
+    await remove(manager, "/services/shop_app")
+    assert not manager.store.view().count(Stack)
+    assert await deploy_services(manager, "2", {"app": APP}) == {"app": "2"}
+
+
+async def test_removal_of_one_writer_keeps_the_image_of_the_other(manager: Api) -> None:
+    services = {"app": APP, "worker": APP}
+    await deploy_services(manager, "1", services)
+    await remove(manager, "/services/shop_worker")
+    await deploy_services(manager, "1", {"app": APP})
+    await remove(manager, f"{STACKS}/shop")
+    assert await deploy_services(manager, "2", services) == {"app": "1", "worker": "1"}
