@@ -159,7 +159,7 @@ class ClusterFormation:
             }
             _enter_cluster(daemon, "/swarm/join", request)
         node_id = parse_daemon_info(daemon.get("/info")).node_id
-        wait_until(lambda: fetch_node(self._manager, node_id).is_ready, "the node to become ready", report)
+        wait_until(partial(has_joined, self._manager, node_id), "the node to become ready", report)
         labels = login_labels(self._hosts[plan.facts.name].destination)
         commit_change(lambda: update_node(self._manager, node_id, labels=labels), report)
         self._remove_abandoned_nodes(plan.facts.hostname, node_id)
@@ -186,6 +186,12 @@ class ClusterFormation:
             report,
         )
         report("joined")
+
+
+def has_joined(manager: DaemonClient, node_id: str) -> bool:
+    """The first node stays ready from when it was standalone, but reports its address only once it has reconnected."""
+    node = fetch_node(manager, node_id)
+    return node.is_ready and bool(node.data_path)
 
 
 def _describe_finding(finding: DoctorFindingJson) -> str:

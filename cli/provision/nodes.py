@@ -29,6 +29,9 @@ class ClusterNode:
     version: str = ""  # of Shoal; empty if the node has never connected
     ssh_address: str = ""
     peer_address: str = ""  # HOST:PORT
+    data_path: str = (
+        ""  # the address for overlay traffic; empty until the node has connected as a member of the cluster
+    )
     manager_address: str = ""  # HOST:PORT; empty unless the node is a member of the quorum
     is_reachable_manager: bool = False
     is_leader: bool = False
@@ -82,6 +85,7 @@ def parse_node(node: dict[str, Any]) -> ClusterNode:
         version=extract_shoal_version((description.get("Engine") or {}).get("EngineVersion", "")),
         ssh_address=(node["Spec"].get("Labels") or {}).get(SSH_ADDRESS_LABEL, ""),
         peer_address=description.get("Peers", ""),
+        data_path=description.get("DataPath", ""),
         manager_address=manager.get("Addr", ""),
         is_reachable_manager=manager.get("Reachability") == "reachable",
         is_leader=bool(manager.get("Leader")),
