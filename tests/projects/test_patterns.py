@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.harness.git_repository import GitRepository
 from tests.harness.wait import until
 from tests.projects.project import Project, wait_for_page
 
@@ -112,6 +113,7 @@ def test_paths_above_the_compose_file_are_mounted(project: Project) -> None:
           app: {image: example/app, volumes: ["../conf/app.conf:/app.conf:ro", "../history:/history"]}
     """
     project.write({"docker/compose.yaml": compose_file, "conf/app.conf": "setting"})
+    GitRepository(project.directory).commit({})
     project.compose("-f", "docker/compose.yaml", "up", "--wait")
     script = "cat /app.conf >/history/copy; cat /history/copy"
     assert project.compose("-f", "docker/compose.yaml", "exec", "-T", "app", "sh", "-ec", script) == "setting"
