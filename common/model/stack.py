@@ -436,15 +436,18 @@ class DataWriter(Spec, frozen=True, kw_only=True):
 
     source: str
     image: str
-    service_name: str
     service_id: str = ""
 
 
 class DataWriters(Spec, frozen=True, kw_only=True):
-    """Lists writers in the order in which they started. Each change increments `generation`."""
+    """Lists writers in the order in which their images first started. Each change increments `generation`.
+
+    `images` keeps that order, also for recent images that no writer has, so that a rollback does not make one the latest.
+    """
 
     generation: int = 0
     writers: list[DataWriter] = []
+    images: list[str] = []
 
 
 class DeployedFile(Spec, frozen=True, kw_only=True):

@@ -31,6 +31,7 @@ from manager.context import Context
 from manager.loops.tasks.reaper import service_removal_changes
 from manager.loops.updates.rollback import describe_shared_rollback, roll_back_service
 from manager.scheduling.scheduler.balance import unmovable_reason
+from manager.stacks.deploys.data_writers import record_direct_update
 from manager.stacks.deploys.plan_id import StalePlan, check_plan_confirmed
 from manager.stacks.rollbacks.rotated_service import find_restored_values, keep_rotated_values
 from manager.stacks.services.rerun import retry_with_new_credentials
@@ -167,7 +168,7 @@ class ServicesApi(Endpoints):
     async def remove(self, request: web.Request) -> web.Response:
         def build(view: StoreView) -> tuple[Sequence[Change], str]:
             service = require_object(view, Service, request.match_info["id"])
-            return service_removal_changes(view, service), service.id
+            return [*service_removal_changes(view, service), *record_direct_update(view, service)], service.id
 
         events = self._context.store.watch()
         id = await self._context.transact(build)

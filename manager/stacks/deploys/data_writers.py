@@ -1,7 +1,7 @@
-"""Records the images that have run on a stack's volumes and host paths, in the order in which they started.
+"""Records the images that have run on a stack's volumes and host paths, in the order in which they first started.
 
-A service that returns to its data keeps its own image, unless another one has replaced it there. A service that is new to the data
-keeps the latest writer's (manager/stacks/deploys/moved_tags.py).
+An absent service gets the latest image of its tag that has run on any of its data, whichever service ran it there, so that the data
+never returns to an earlier one (manager/stacks/deploys/moved_tags.py).
 
 A deploy stores the record in the stack, because a write to the stack's variables would trigger a GitOps deploy. `down` and `rm` store
 it with the variables, which outlast the stack. The copy with the higher generation is the current one.
@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument
 from common.model import ContainerSpec, Service, ServiceSpec, Stack, StackVariables
 from common.model.shared import Mount
@@ -25,9 +26,10 @@ from manager.stacks.revisions import find_stack
 from manager.stacks.services.renames import stack_services_by_id
 from manager.stacks.variables.variable_scope import find_variables_record
 from manager.state.volumes.data_images import list_placement_images
-from manager.store.base import StoreView
+from manager.store.base import Change, PutObject, StoreView
 
-MAX_FORMER_WRITERS = 200  # per stack
+MAX_FORMER_WRITERS = 2000  # per stack
+MAX_UNUSED_IMAGES = 20
 
 
 def find_data_writers(view: StoreView, stack: str) -> DataWriters:
@@ -36,33 +38,19 @@ def find_data_writers(view: StoreView, stack: str) -> DataWriters:
     copies = (holder.data_writers for holder in holders if holder)
     record = max(copies, key=lambda each: each.generation, default=DataWriters())
 
-    services = stack_services_by_id(view, stack)
-    running = _list_writers(services.values())
-    removed = (each for each in record.writers if each.service_id and each.service_id not in services)
-
-    # `service rm` records nothing, and a direct update may have preceded it. Only a running writer still tells the digest.
-    in_use = {(each.source, _tag_of(each)) for each in running}
-    unknown = [
-        replace(each, image=_tag_of(each), service_id="")
-        for each in removed
-        if (each.source, _tag_of(each)) not in in_use
-    ]
-    return _with_running(record, [*running, *unknown])
+    return _with_running(record, _list_writers(stack_services_by_id(view, stack).values()))
 
 
 def list_latest_images(view: StoreView, record: DataWriters, spec: ServiceSpec) -> list[str]:
     """Return the image of each tag with which the absent service `spec` would return to its data, if its digest is known."""
     placed = {mount.source for mount in _list_volume_mounts(spec) if has_volume_affinity(spec.mode, mount)}
     sources = _list_sources(spec) - {source for source in placed if not _is_record_current(view, record, source)}
-    writers = [each for each in record.writers if each.source in sources]
-    own = [each for each in writers if each.service_name == spec.name]
-
-    by_tag = {_tag_of(each): each.image for each in (*writers, *own)}
+    by_tag = {each.image.partition("@")[0]: each.image for each in record.writers if each.source in sources}
     return [image for tag, image in by_tag.items() if image != tag]
 
 
 def _is_record_current(view: StoreView, record: DataWriters, source: str) -> bool:
-    """The volume's placement also reflects its deletion, a restore and other stacks, but has neither an order nor service names."""
+    """The volume's placement also reflects its deletion, a restore and other stacks, but has no order."""
     images = {str(parse_reference(image).with_default_tag()) for image in list_placement_images(view, source)}
     return bool(images) and images <= {each.image for each in record.writers if each.source == source}
 
@@ -71,6 +59,14 @@ def record_deployed_writers(view: StoreView, planned: StoreView, stack: Stack) -
     services = stack_services_by_id(planned, stack.spec.name)
     record = _with_running(find_data_writers(view, stack.spec.name), _list_writers(services.values()))
     return replace(stack, data_writers=record)
+
+
+def record_direct_update(view: StoreView, service: Service) -> list[Change]:
+    """Record the service's image before `service rm` removes it, if no deploy has seen that image."""
+    stack = find_stack(view, service.spec.labels.get(STACK_LABEL, ""))
+    if stack is None or all(each in stack.data_writers.writers for each in _describe_writers(service)):
+        return []
+    return [PutObject(replace(stack, data_writers=find_data_writers(view, stack.spec.name)))]
 
 
 def record_removed_writers(
@@ -98,29 +94,29 @@ def read_image(spec: ServiceSpec) -> ImageReference | None:
 
 
 def _with_running(record: DataWriters, running: Sequence[DataWriter]) -> DataWriters:
-    """Append the writers that have started, and mark those that have stopped.
+    """Add the writers that have started, and mark those that have stopped.
 
-    A stopped writer is dropped once its image starts on its data again, or an image of its repository that is new to that data.
+    A stopped writer is dropped if its service has changed to another image of the repository, as in a rollback. It is also dropped
+    once its image runs on its data again, or an image of its repository that is new to that data.
     """
-    recorded = {*record.writers}
-    started = [each for each in running if each not in recorded]
-    known = {(each.source, each.image) for each in recorded}
-    restarted = {(each.source, each.image) for each in started}
-    replaced = {(source, parse_reference(image).name) for source, image in restarted - known}
+    in_use = {(each.source, each.image) for each in running}
+    known = {(each.source, each.image) for each in record.writers}
+    replaced = {(source, _repository(image)) for source, image in in_use - known}
+    updated = {(each.source, _repository(each.image), each.service_id) for each in running}
 
-    writers = []
-    current = {*running}
+    stopped = []
     for each in record.writers:
-        is_replaced = (each.source, parse_reference(each.image).name) in replaced
-        if each in current:
-            writers.append(each)
-        elif not is_replaced and (each.source, each.image) not in restarted:
-            writers.append(replace(each, service_id=""))
+        use = (each.source, _repository(each.image))
+        if not ((each.source, each.image) in in_use or use in replaced or (*use, each.service_id) in updated):
+            stopped.append(replace(each, service_id=""))
 
-    writers = _without_oldest([*writers, *started])
+    images = dict.fromkeys((*record.images, *(each.image for each in running)))
+    ranks = {image: rank for rank, image in enumerate(images)}
+    ordered = sorted({*stopped, *running}, key=lambda each: (ranks[each.image], each.source, each.service_id))
+    writers = _without_oldest(ordered)
     if writers == record.writers:
         return record
-    return DataWriters(generation=record.generation + 1, writers=writers)
+    return DataWriters(generation=record.generation + 1, writers=writers, images=_trim_images(images, writers))
 
 
 def _without_oldest(writers: Sequence[DataWriter]) -> list[DataWriter]:
@@ -129,8 +125,15 @@ def _without_oldest(writers: Sequence[DataWriter]) -> list[DataWriter]:
     return [each for index, each in enumerate(writers) if index not in dropped]
 
 
-def _tag_of(writer: DataWriter) -> str:
-    return writer.image.partition("@")[0]
+def _trim_images(images: Collection[str], writers: Iterable[DataWriter]) -> list[str]:
+    used = {each.image for each in writers}
+    unused = [image for image in images if image not in used]
+    dropped = {*unused[:-MAX_UNUSED_IMAGES]}
+    return [image for image in images if image not in dropped]
+
+
+def _repository(image: str) -> str:
+    return parse_reference(image).name
 
 
 def _list_writers(services: Iterable[Service]) -> list[DataWriter]:
@@ -142,7 +145,7 @@ def _describe_writers(service: Service) -> Iterator[DataWriter]:
     sources = _list_sources(service.spec)
     if sources and (image := read_image(service.spec)):
         for source in sorted(sources):
-            yield DataWriter(source=source, image=str(image), service_name=service.spec.name, service_id=service.id)
+            yield DataWriter(source=source, image=str(image), service_id=service.id)
 
 
 def _list_sources(spec: ServiceSpec) -> set[str]:

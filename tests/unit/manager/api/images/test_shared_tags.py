@@ -242,14 +242,14 @@ async def test_writer_that_was_not_upgraded_does_not_downgrade_the_other(
     assert (await deploy_services(manager, "3", services))[upgraded] == "2"
 
 
-@pytest.mark.parametrize(("removal", "release"), [(f"{STACKS}/shop", "2"), ("/services/shop_app", "3")])
-async def test_direct_update_is_never_undone_by_the_recorded_image(manager: Api, removal: str, release: str) -> None:
+@pytest.mark.parametrize("removal", [f"{STACKS}/shop", "/services/shop_app"])
+async def test_direct_update_is_never_undone_by_the_recorded_image(manager: Api, removal: str) -> None:
     await deploy(manager, "kong", "1", Project=SHARED)
     await remove(manager, f"{STACKS}/shop")
     await deploy(manager, "kong", "1", Project=SHARED)
     await update_directly(manager, "shop_app", "2")
     await remove(manager, removal)
-    assert (await deploy(manager, "kong", "3", Project=SHARED))["app"] == release
+    assert (await deploy(manager, "kong", "3", Project=SHARED))["app"] == "2"
 
 
 async def test_image_is_forgotten_once_another_tag_has_run_on_the_data(manager: Api) -> None:
@@ -316,7 +316,10 @@ async def test_other_writer_of_a_local_volume_does_not_downgrade_a_service(
     await deploy_services(manager, new, services, {"data": {}}, Only=["app"], MovedTags="follow")
 
     await remove(manager, f"{STACKS}/shop{removal}")
-    assert await deploy_services(manager, "3", services, {"data": {}}) == {"app": new, "worker": old}
+    assert await deploy_services(manager, "3", services, {"data": {}}) == {
+        "app": new,
+        "worker": old if removal else new,
+    }
 
 
 async def test_image_of_a_restored_volume_wins_over_the_stacks_record(manager: Api) -> None:
@@ -331,7 +334,9 @@ async def test_image_of_a_restored_volume_wins_over_the_stacks_record(manager: A
 
 
 @pytest.mark.parametrize("upgraded", ["db1", "db2"])
-async def test_services_that_share_only_one_of_their_volumes_keep_their_own_images(manager: Api, upgraded: str) -> None:
+async def test_services_that_share_one_of_their_volumes_return_with_the_image_that_was_pulled(
+    manager: Api, upgraded: str
+) -> None:
     def mounting(*names: str) -> dict[str, Any]:
         return {**APP, "volumes": [{"type": "volume", "source": name, "target": f"/{name}"} for name in names]}
 
@@ -341,7 +346,7 @@ async def test_services_that_share_only_one_of_their_volumes_keep_their_own_imag
     await deploy_services(manager, "2", services, volumes, Only=[upgraded], MovedTags="follow")
 
     await remove(manager, f"{STACKS}/shop")
-    assert await deploy_services(manager, "3", services, volumes) == {"db1": "1", "db2": "1", upgraded: "2"}
+    assert await deploy_services(manager, "3", services, volumes) == {"db1": "2", "db2": "2"}
 
 
 async def test_removal_of_a_stacks_last_service_does_not_revive_an_earlier_record(manager: Api) -> None:
@@ -360,3 +365,21 @@ async def test_removal_of_one_writer_keeps_the_image_of_the_other(manager: Api) 
     await deploy_services(manager, "1", {"app": APP})
     await remove(manager, f"{STACKS}/shop")
     assert await deploy_services(manager, "2", services) == {"app": "1", "worker": "1"}
+
+
+async def test_deploy_of_a_writer_that_was_not_upgraded_does_not_make_its_image_the_latest(manager: Api) -> None:
+    services = {"app": APP, "worker": APP}
+    await deploy_services(manager, "1", services)
+    await deploy_services(manager, "2", services, Only=["app"], MovedTags="follow")
+    await remove(manager, f"{STACKS}/shop/services?service=shop_app")
+    await deploy_services(manager, "3", services, Only=["worker"])
+    assert await deploy_services(manager, "3", {"db": APP, "worker": APP}) == {"db": "2", "worker": "1"}
+
+
+async def test_rollback_of_one_writer_does_not_downgrade_the_other(manager: Api) -> None:
+    services = {"app": APP, "worker": APP}
+    await deploy_services(manager, "1", services)
+    await deploy_services(manager, "2", services, MovedTags="follow")
+    await update_directly(manager, "shop_worker", "1")
+    await remove(manager, f"{STACKS}/shop")
+    assert (await deploy_services(manager, "3", services))["app"] == "2"
