@@ -435,13 +435,11 @@ class World(Simulation):
         self.commit(PutObject(Transition(TaskStatus(state=state)).apply(task, self.now)))
 
     def set_release(self, id: str, *, is_older: bool, is_manager: bool = False) -> None:
-        """Change the host paths and task statuses that the node reports. The control loops are always those of this release."""
+        """Change the task statuses that the node reports. The control loops are always those of this release."""
         self.older_nodes = self.older_nodes | {id} if is_older else self.older_nodes - {id}
         node = self.view.get(Node, id)
-        host_paths = {} if is_older else {READ_ONLY_PATH: PATH_NON_EMPTY}
-        description = replace(node.description, host_paths=host_paths)
-        spec = replace(node.spec, role="manager") if is_manager else node.spec
-        self.commit(PutObject(replace(node, description=description, spec=spec)))
+        if is_manager:
+            self.commit(PutObject(replace(node, spec=replace(node.spec, role="manager"))))
 
     def drop_newer_fields(self) -> None:
         for kind in (Stack, Service, Task, VolumePlacement, SlotPin):
