@@ -159,7 +159,9 @@ class ClusterFormation:
             }
             _enter_cluster(daemon, "/swarm/join", request)
         node_id = parse_daemon_info(daemon.get("/info")).node_id
-        wait_until(partial(has_joined, self._manager, node_id), "the node to become ready", report)
+        wait_until(
+            partial(has_joined, self._manager, node_id), "the node to become ready and report its address", report
+        )
         labels = login_labels(self._hosts[plan.facts.name].destination)
         commit_change(lambda: update_node(self._manager, node_id, labels=labels), report)
         self._remove_abandoned_nodes(plan.facts.hostname, node_id)

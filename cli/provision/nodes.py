@@ -29,9 +29,7 @@ class ClusterNode:
     version: str = ""  # of Shoal; empty if the node has never connected
     ssh_address: str = ""
     peer_address: str = ""  # HOST:PORT
-    data_path: str = (
-        ""  # the address for overlay traffic; empty until the node has connected as a member of the cluster
-    )
+    data_path: str = ""  # for overlay traffic; empty until the node has connected as a member
     manager_address: str = ""  # HOST:PORT; empty unless the node is a member of the quorum
     is_reachable_manager: bool = False
     is_leader: bool = False

@@ -28,23 +28,30 @@ from manager.stacks.variables.variable_scope import find_variables_record
 from manager.state.volumes.data_images import list_placement_images
 from manager.store.base import Change, PutObject, StoreView
 
-MAX_FORMER_WRITERS = 2000  # per stack
+MAX_FORMER_WRITERS = 1000  # per stack
 MAX_UNUSED_IMAGES = 20
 
 
 def find_data_writers(view: StoreView, stack: str) -> DataWriters:
     """Return the record, including the changes to services since it was stored."""
+    running = _list_writers(stack_services_by_id(view, stack).values())
+    return _with_running(_find_stored_record(view, stack), running)
+
+
+def _find_stored_record(view: StoreView, stack: str) -> DataWriters:
     holders = (find_stack(view, stack), find_variables_record(view, stack))
     copies = (holder.data_writers for holder in holders if holder)
-    record = max(copies, key=lambda each: each.generation, default=DataWriters())
-
-    return _with_running(record, _list_writers(stack_services_by_id(view, stack).values()))
+    return max(copies, key=lambda each: each.generation, default=DataWriters())
 
 
 def list_latest_images(view: StoreView, record: DataWriters, spec: ServiceSpec) -> list[str]:
     """Return the image of each tag with which the absent service `spec` would return to its data, if its digest is known."""
     placed = {mount.source for mount in _list_volume_mounts(spec) if has_volume_affinity(spec.mode, mount)}
-    sources = _list_sources(spec) - {source for source in placed if not _is_record_current(view, record, source)}
+    outdated = {source for source in placed if not _is_record_current(view, record, source)}
+    if any(image for source in outdated for image in list_placement_images(view, source)):
+        return []  # the placement knows better
+
+    sources = _list_sources(spec) - outdated
     by_tag = {each.image.partition("@")[0]: each.image for each in record.writers if each.source in sources}
     return [image for tag, image in by_tag.items() if image != tag]
 
@@ -64,7 +71,10 @@ def record_deployed_writers(view: StoreView, planned: StoreView, stack: Stack) -
 def record_direct_update(view: StoreView, service: Service) -> list[Change]:
     """Record the service's image before `service rm` removes it, if no deploy has seen that image."""
     stack = find_stack(view, service.spec.labels.get(STACK_LABEL, ""))
-    if stack is None or all(each in stack.data_writers.writers for each in _describe_writers(service)):
+    if stack is None:
+        return []
+    recorded = _find_stored_record(view, stack.spec.name).writers
+    if all(each in recorded for each in _describe_writers(service)):
         return []
     return [PutObject(replace(stack, data_writers=find_data_writers(view, stack.spec.name)))]
 
@@ -72,11 +82,11 @@ def record_direct_update(view: StoreView, service: Service) -> list[Change]:
 def record_removed_writers(
     view: StoreView, variables: StackVariables, removed: Collection[str], *, forgets: bool
 ) -> StackVariables:
-    """`removed` has full service names. With `forgets`, their images are not recorded, and none are if no service stays."""
+    """`removed` has full service names. With `forgets`, the record is deleted if no service stays."""
     services = stack_services_by_id(view, variables.spec.name).values()
     staying = [service for service in services if service.spec.name not in removed]
-    if forgets:
-        return variables if staying else replace(variables, data_writers=DataWriters())
+    if forgets and not staying:
+        return replace(variables, data_writers=DataWriters())
 
     before = find_data_writers(view, variables.spec.name)
     after = _with_running(before, _list_writers(staying))

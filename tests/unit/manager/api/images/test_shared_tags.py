@@ -242,7 +242,9 @@ async def test_writer_that_was_not_upgraded_does_not_downgrade_the_other(
     assert (await deploy_services(manager, "3", services))[upgraded] == "2"
 
 
-@pytest.mark.parametrize("removal", [f"{STACKS}/shop", "/services/shop_app"])
+@pytest.mark.parametrize(
+    "removal", [f"{STACKS}/shop", "/services/shop_app", f"{STACKS}/shop/services?service=shop_app&volumes=1"]
+)
 async def test_direct_update_is_never_undone_by_the_recorded_image(manager: Api, removal: str) -> None:
     await deploy(manager, "kong", "1", Project=SHARED)
     await remove(manager, f"{STACKS}/shop")
@@ -323,14 +325,16 @@ async def test_other_writer_of_a_local_volume_does_not_downgrade_a_service(
 
 
 async def test_image_of_a_restored_volume_wins_over_the_stacks_record(manager: Api) -> None:
-    await deploy_services(manager, "2", {"app": APP}, {"data": {}})
+    dumps = {"type": "bind", "source": "/srv/dumps", "target": "/dumps"}
+    services = {"app": {**APP, "volumes": [*APP["volumes"], dumps]}}
+    await deploy_services(manager, "2", services, {"data": {}})
     await remove(manager, f"{STACKS}/shop")
     spec = VolumePlacementSpec(name="shop_data")
     restored = VolumePlacement(
         id="shop_data", spec=spec, primary=NODE, writer_images=["kong:latest@sha256:" + "1" * 64]
     )
     await manager.store.commit([PutObject(restored)])
-    assert await deploy_services(manager, "3", {"app": APP}, {"data": {}}) == {"app": "1"}
+    assert await deploy_services(manager, "3", services, {"data": {}}) == {"app": "1"}
 
 
 @pytest.mark.parametrize("upgraded", ["db1", "db2"])
