@@ -40,7 +40,8 @@ def test_alerts_fire_for_missing_and_failing_tasks(cluster_lab: ClusterLab, moni
     manager.docker(
         "service", "create", "--detach", "--name", "lacks", "--constraint", "node.labels.no==such", "busybox"
     )
-    manager.docker("service", "create", "--detach", "--name", "fails", "--restart-delay", "0s", "busybox", "false")
+    # Without a delay, all failures before the backoff could precede the first scrape.
+    manager.docker("service", "create", "--detach", "--name", "fails", "--restart-delay", "2s", "busybox", "false")
     monitor.until_fires("ShoalServiceLacksTasks", service="lacks")
     monitor.until_fires("ShoalTasksFailing", service="fails")
     manager.docker("service", "rm", "lacks", "fails")
