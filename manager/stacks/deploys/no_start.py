@@ -12,7 +12,8 @@ from common.model.service import STOPPED_AS_FINISHED
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.services.rerun import finished_tasks
-from manager.state.tasks.finished import has_exited
+from manager.state.services.rerun_decision import RunState
+from manager.state.services.rerun_facts import read_run_state
 from manager.state.tasks.held_containers import find_held_containers, renew_holds
 from manager.store.base import Change, PutObject, StoreView
 from manager.store.indices import slot_key
@@ -33,7 +34,7 @@ def without_starting_services(
             changes.append(change)
         elif isinstance(subject, Service) and is_held(view, subject.id):
             stopped_names.add(subject.spec.name)
-            changes.append(PutObject(replace(subject, stopped=True, stop_cause=_find_stop_cause(view, subject.id))))
+            changes.append(PutObject(replace(subject, stopped=True, stop_cause=_find_stop_cause(view, subject))))
         elif not _is_rerun(view, subject, is_held):
             changes.append(change)
 
@@ -61,14 +62,14 @@ def without_ending_holds(view: StoreView, planned: PlannedDeploy) -> PlannedDepl
     return planned._replace(changes=[*filterfalse(is_in_held_slot, planned.changes), *holds])
 
 
-def _find_stop_cause(view: StoreView, service_id: str) -> str:
-    """A new version would hide that the service has finished."""
-    service = view.get(Service, service_id)
+def _find_stop_cause(view: StoreView, planned: Service) -> str:
+    """A new version would hide that the service has finished, and a new revision that a rollback has skipped it."""
+    service = view.get(Service, planned.id)
     if service is None:
         return ""
-    if service.stopped:
+    if service.stop_cause or planned.stopped:  # the plan records the jobs that it skips
         return service.stop_cause
-    return STOPPED_AS_FINISHED if has_exited(view, service) else ""
+    return STOPPED_AS_FINISHED if read_run_state(view, service) in (RunState.FINISHED, RunState.FAILED) else ""
 
 
 def _is_inactive(view: StoreView, service_id: str) -> bool:

@@ -48,6 +48,7 @@ SEQUENCES = {
         "job-rollback; job-compose files stop; job-compose files start"
     ),
     "created jobs": "job-create; job-compose files stop; job-compose files start; job-up default; job-apply",
+    "create after a rollback": "job-up restore; job-apply; job-rollback; job-create; job-compose files start",
     "manual and scheduled jobs": (
         "trigger-up profiles; trigger-run seed; trigger-command compose restart; trigger-set report manual; "
         "trigger-set seed both; trigger-command rollback --yes; trigger-up-named report"
