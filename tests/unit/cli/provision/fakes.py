@@ -241,7 +241,11 @@ class FakeHost:
             "ID": self.facts.node_id,
             "Version": {"Index": 1},
             "Spec": {"Role": role},
-            "Description": {"Hostname": self.facts.hostname, "Engine": {"EngineVersion": NODE_VERSION}},
+            "Description": {
+                "Hostname": self.facts.hostname,
+                "Engine": {"EngineVersion": NODE_VERSION},
+                "DataPath": "10.0.0.1",
+            },
             "Status": {"State": "ready"},
             "ManagerStatus": self._manager_status() if role == "manager" else None,
         }
