@@ -74,33 +74,37 @@ def find_last_declarations(
             if deployment.only:
                 prepared = prepare_deployment(stack_name, deployment)
                 for key in prepared.services.keys() & {*deployment.only}:
-                    last = read_declaration(prepared, key)
-                    spec = _with_restored_routes(stack, declared[key], last.spec, vault)
-                    declarations[declared[key].id] = last._replace(spec=spec, is_rolled_back=key in rolled_back)
+                    last = read_declaration(prepared, key)._replace(is_rolled_back=key in rolled_back)
+                    spec = _with_restored_routes(stack, declared[key], last, vault)
+                    declarations[declared[key].id] = last._replace(spec=spec)
     return declarations
 
 
-def _with_restored_routes(stack: Stack, service: Service, spec: ServiceSpec, vault: Vault) -> ServiceSpec:
-    """Return the declared `spec` with the routes of the definition before it that a `service rollback` has just brought back.
+def _with_restored_routes(stack: Stack, service: Service, last: Declaration, vault: Vault) -> ServiceSpec:
+    """Return the declared spec with the routes of an earlier revision that the service's rollback has just brought back.
 
     A deploy that replaces no task keeps the service's version, so its rollback does not change the running revision.
     """
+    spec = last.spec
     status = service.update_status
-    if status is None or not status.state.startswith("rollback") or service.previous_spec is None:
+    undone = spec if last.is_rolled_back else service.previous_spec
+    if status is None or not status.state.startswith("rollback") or undone is None:
         return spec
     restored = {route.host_path for route in list_own_routes(service.spec)}
-    restored -= {route.host_path for each in (service.previous_spec, spec) for route in list_own_routes(each)}
+    restored -= {route.host_path for each in (undone, spec) for route in list_own_routes(each)}
     if not restored:
         return spec
 
-    key = compose_service_key(service.spec.name, service.spec.labels)
     running = find_running_revision(stack, service)
     for revision in reversed(stack.revisions):
-        definition = revision.project.get("services", {}).get(key)
-        if revision.number < running.number and definition != running.project["services"][key]:
-            prepared = prepare_deployment(stack.spec.name, deployment_from_revision(stack, revision, vault, ""))
-            earlier = list_own_routes(prepared.services.get(key, ServiceSpec()))
-            return replace(spec, web=[*spec.web, *(route for route in earlier if route.host_path in restored)])
+        if revision.number >= running.number:
+            continue
+        prepared = prepare_deployment(stack.spec.name, deployment_from_revision(stack, revision, vault, ""))
+        routes = (
+            route for each in prepared.services.values() for route in list_own_routes(each)
+        )  # it may have been renamed
+        if earlier := {route.host_path: route for route in routes if route.host_path in restored}:
+            return replace(spec, web=[*spec.web, *earlier.values()])
     return spec
 
 

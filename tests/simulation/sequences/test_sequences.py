@@ -48,6 +48,10 @@ SEQUENCES = {
         "job-rollback; job-compose files stop; job-compose files start"
     ),
     "created jobs": "job-create; job-compose files stop; job-compose files start; job-up default; job-apply",
+    "failed rename restores an earlier route": (
+        "up; edit secret next; edit route app; interrupt INT 4 up; edit web app; edit fault web-unhealthy; "
+        "interrupt INT 4 up; heal"
+    ),
     "create after a rollback": "job-up restore; job-apply; job-rollback; job-create; job-compose files start",
     "manual and scheduled jobs": (
         "trigger-up profiles; trigger-run seed; trigger-command compose restart; trigger-set report manual; "
