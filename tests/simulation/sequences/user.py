@@ -342,6 +342,9 @@ class StackUser:
         if self._interruption or not candidates:
             return
 
+        if added["Number"] not in contents and added["Note"].startswith("commit "):
+            require("The pending build of commit" in result.output, "rollback-is-accepted", result.output)
+            return
         if was_updated_directly and added["Number"] in contents:
             require(self.is_acceptable(result), "rollback-succeeds", result.output)
             return  # see `do_undo_update`
