@@ -12,6 +12,7 @@ from tests.comparison.limits import is_inexcusable, is_reset_without_files
 from tests.comparison.mismatches import Check
 from tests.comparison.ports import find_port_holders, find_rejected_ports
 from tests.comparison.project import RESTORE_JOB
+from tests.comparison.targets import Observation
 
 
 class Difference(NamedTuple):
@@ -138,6 +139,12 @@ def undeployed_service_is_an_error(check: Check, node: NodeHistory) -> bool:
     return node.command.verb in ("start", "restart") and is_undeployed and check.shoal == 1
 
 
+def named_service_of_other_files_starts(check: Check, node: NodeHistory) -> bool:
+    command = node.command
+    is_deployed_from_other_files = bool(command.named - command.defined) and command.named <= node.before.services
+    return command.verb in ("start", "restart") and is_deployed_from_other_files and check.shoal == 0
+
+
 def wait_ignores_undeployed_service(check: Check, node: NodeHistory) -> bool:
     command = node.command
     undeployed = (command.selected | command.dependencies) - node.before.services
@@ -172,6 +179,20 @@ def empty_replacement_needs_confirmation(check: Check, node: NodeHistory) -> boo
     if node.is_development or not (volumes or services):
         return False
     return set(volumes) <= set(created_volumes) and set(services) <= set(created_services)
+
+
+def empty_path_needs_confirmation(check: Check, node: NodeHistory) -> bool:
+    """Compose must have replaced a volume with a project path at the same target in this step."""
+    stop = (
+        r"service (\S+) would start with volume \S+ \(\S+\), which is new and empty, in place of its data at (\S+)\. "
+    )
+    mounts = [(f"{node.command.project}_{key}", path) for key, path in re.findall(stop, str(check.shoal))]
+
+    def is_path(observation: Observation, service: str, path: str) -> bool:
+        return any(each.describe_source(path) == "project path" for each in observation.running.get(service, ()))
+
+    replaced = (is_path(node.docker_now, *each) and not is_path(node.docker_before, *each) for each in mounts)
+    return node.is_remote and bool(mounts) and all(replaced)
 
 
 def former_mount_is_not_inherited(check: Check, node: NodeHistory) -> bool:
@@ -480,6 +501,12 @@ DIFFERENCES = (
         "They fail if a named service is not deployed, and `start` also if none is.",
     ),
     Difference(
+        named_service_of_other_files_starts,
+        ("exit code",),
+        "compose-commands.md",
+        "You can also name a service that the stack has from other files.",
+    ),
+    Difference(
         wait_ignores_undeployed_service,
         ("exit code",),
         "compose-commands.md",
@@ -526,6 +553,12 @@ DIFFERENCES = (
         ("refusal",),
         "checkouts.md",
         "`up` stops and names the fix",
+    ),
+    Difference(
+        empty_path_needs_confirmation,
+        ("refusal",),
+        "volumes.md",
+        "A deploy stops if a service would get a new, empty volume in place of",
     ),
     Difference(
         empty_replacement_needs_confirmation,
