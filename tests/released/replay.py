@@ -18,7 +18,12 @@ from tests.released.freeze import FROZEN, PROJECT
 
 _TESTS = ("tests/integration/guides/test_manual*.py", "tests/projects/test_manual*.py", "tests/servers/test_manual*.py")
 _PAGE_DIRECTORIES = {"README.md": ".", "tutorial.md": "docs"}
-_BRIEF_WAIT = "web    0/1 running: waiting for db to be healthy\n…\n"  # since 0.9.0, only a terminal shows it
+_SNAPSHOTS = "AGE{}\n…\nf6741c87   gallery_path.media   node2   2026-12-31T17:10:21Z   5 seconds ago{}\n"
+# The samples of output that have changed since. The changelog has a line for each.
+_CHANGED_SAMPLES = {
+    "web    0/1 running: waiting for db to be healthy\n…\n": "",
+    _SNAPSHOTS.format("", ""): _SNAPSHOTS.format("   SIZE", "   14B"),
+}
 
 
 def _write_clone(clone: Path) -> None:
@@ -31,7 +36,10 @@ def _write_clone(clone: Path) -> None:
     shutil.copytree(FROZEN / "gallery", clone / PROJECT, dirs_exist_ok=True)
     for page in (FROZEN / "guides").iterdir():
         target = clone / _PAGE_DIRECTORIES.get(page.name, "docs/guides") / page.name
-        target.write_text(page.read_text().replace(_BRIEF_WAIT, ""))
+        text = page.read_text()
+        for released, current in _CHANGED_SAMPLES.items():
+            text = text.replace(released, current)
+        target.write_text(text)
 
 
 def replay_guides(arguments: Sequence[str]) -> int:
