@@ -19,9 +19,10 @@ from tests.released.freeze import FROZEN, PROJECT
 _TESTS = ("tests/integration/guides/test_manual*.py", "tests/projects/test_manual*.py", "tests/servers/test_manual*.py")
 _PAGE_DIRECTORIES = {"README.md": ".", "tutorial.md": "docs"}
 _SNAPSHOTS = "AGE{}\n…\nf6741c87   gallery_path.media   node2   2026-12-31T17:10:21Z   5 seconds ago{}\n"
-# The samples of output that have changed since. The changelog has a line for each.
-_CHANGED_SAMPLES = {
+# The commands and samples of output that have changed since. The changelog has a line for each.
+_UPGRADE_STEPS = {
     "web    0/1 running: waiting for db to be healthy\n…\n": "",
+    "--apply\nshoal rollback\n": "--apply\nshoal rollback 2>stop || $(grep -o 'shoal rollback --to [0-9]*' stop)\n",
     _SNAPSHOTS.format("", ""): _SNAPSHOTS.format("   SIZE", "   14B"),
 }
 
@@ -37,7 +38,7 @@ def _write_clone(clone: Path) -> None:
     for page in (FROZEN / "guides").iterdir():
         target = clone / _PAGE_DIRECTORIES.get(page.name, "docs/guides") / page.name
         text = page.read_text()
-        for released, current in _CHANGED_SAMPLES.items():
+        for released, current in _UPGRADE_STEPS.items():
             text = text.replace(released, current)
         target.write_text(text)
 
