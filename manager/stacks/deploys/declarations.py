@@ -12,7 +12,7 @@ from common.compose.dependency_graph import parse_depends_on
 from common.compose.service_names import compose_service_key
 from common.errors import ShoalError
 from common.model import Service, ServiceSpec, Stack, WebRoute
-from common.model.stack import ROLLED_BACK
+from common.model.stack import REACHED_STATES, ROLLED_BACK
 from common.web.service_routes import normalize_routes, routes_from_labels
 from manager.stacks.deploys.partial_deploy import find_running_deployments
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
@@ -74,37 +74,51 @@ def find_last_declarations(
             if deployment.only:
                 prepared = prepare_deployment(stack_name, deployment)
                 for key in prepared.services.keys() & {*deployment.only}:
-                    last = read_declaration(prepared, key)._replace(is_rolled_back=key in rolled_back)
-                    spec = _with_restored_routes(stack, declared[key], last, vault)
-                    declarations[declared[key].id] = last._replace(spec=spec)
+                    last = read_declaration(prepared, key)
+                    add_routes = _with_routes_of_former_name if key in rolled_back else _with_restored_routes
+                    spec = add_routes(stack, declared[key], last.spec, vault)
+                    declarations[declared[key].id] = last._replace(spec=spec, is_rolled_back=key in rolled_back)
     return declarations
 
 
-def _with_restored_routes(stack: Stack, service: Service, last: Declaration, vault: Vault) -> ServiceSpec:
-    """Return the declared spec with the routes of an earlier revision that the service's rollback has just brought back.
+def _with_routes_of_former_name(stack: Stack, service: Service, spec: ServiceSpec, vault: Vault) -> ServiceSpec:
+    """Return the declared `spec` with the routes that were declared for the version to which a failed rename has returned.
+
+    That is the last working version of the service that the rename has removed.
+    """
+    remaining = find_running_revision(stack, service).project["services"]
+    for revision in reversed(stack.revisions):
+        for key, progress in revision.progress.items():
+            has_worked = progress.state in REACHED_STATES or progress.was_ready
+            if has_worked and key not in remaining:
+                prepared = prepare_deployment(stack.spec.name, deployment_from_revision(stack, revision, vault, ""))
+                declared = {route.host_path for route in list_own_routes(spec)}
+                former = list_own_routes(prepared.services.get(key, ServiceSpec()))
+                return replace(spec, web=[*spec.web, *(route for route in former if route.host_path not in declared)])
+    return spec
+
+
+def _with_restored_routes(stack: Stack, service: Service, spec: ServiceSpec, vault: Vault) -> ServiceSpec:
+    """Return the declared `spec` with the routes of the definition before it that a `service rollback` has just brought back.
 
     A deploy that replaces no task keeps the service's version, so its rollback does not change the running revision.
     """
-    spec = last.spec
     status = service.update_status
-    undone = spec if last.is_rolled_back else service.previous_spec
-    if status is None or not status.state.startswith("rollback") or undone is None:
+    if status is None or not status.state.startswith("rollback") or service.previous_spec is None:
         return spec
     restored = {route.host_path for route in list_own_routes(service.spec)}
-    restored -= {route.host_path for each in (undone, spec) for route in list_own_routes(each)}
+    restored -= {route.host_path for each in (service.previous_spec, spec) for route in list_own_routes(each)}
     if not restored:
         return spec
 
+    key = compose_service_key(service.spec.name, service.spec.labels)
     running = find_running_revision(stack, service)
     for revision in reversed(stack.revisions):
-        if revision.number >= running.number:
-            continue
-        prepared = prepare_deployment(stack.spec.name, deployment_from_revision(stack, revision, vault, ""))
-        routes = (
-            route for each in prepared.services.values() for route in list_own_routes(each)
-        )  # it may have been renamed
-        if earlier := {route.host_path: route for route in routes if route.host_path in restored}:
-            return replace(spec, web=[*spec.web, *earlier.values()])
+        definition = revision.project.get("services", {}).get(key)
+        if revision.number < running.number and definition != running.project["services"][key]:
+            prepared = prepare_deployment(stack.spec.name, deployment_from_revision(stack, revision, vault, ""))
+            earlier = list_own_routes(prepared.services.get(key, ServiceSpec()))
+            return replace(spec, web=[*spec.web, *(route for route in earlier if route.host_path in restored)])
     return spec
 
 

@@ -404,3 +404,19 @@ def test_direct_route_that_a_service_rollback_restores_stays(laptop: Checkout) -
     laptop.shoal("service rollback shop_web")
     deploy(laptop, "3")
     assert routes(laptop) == {"shop": 80, "customer": 80}
+
+
+def test_failed_rename_keeps_a_direct_route_that_was_once_declared(laptop) -> None:
+    def deploy_as(key: str, release: str, web: str = SHOP, code: int = 0) -> None:
+        service = (
+            f"{{image: app, volumes: ['data:/data'], environment: [RELEASE={release}], x-shoal: {{web: [{web}]}}}}"
+        )
+        laptop.write({"compose.yaml": f"services:\n  {key}: {service}\nvolumes: {{data: {{}}}}"})
+        laptop.shoal("up --wait", code)
+
+    deploy_as("web", "1", f"{SHOP}, {CUSTOMER}")
+    deploy_as("web", "2")
+    laptop.shoal(ADD_CUSTOMER)
+    deploy_as("app", "crash", code=1)
+    deploy_as("app", "3")
+    assert routes(laptop, "app") == {"shop": 80, "customer": 80}
