@@ -44,22 +44,24 @@ def _find_stored_record(view: StoreView, stack: str) -> DataWriters:
     return max(copies, key=lambda each: each.generation, default=DataWriters())
 
 
-def list_latest_images(view: StoreView, record: DataWriters, spec: ServiceSpec) -> list[str]:
-    """Return the image of each tag with which the absent service `spec` would return to its data, if its digest is known."""
-    placed = {mount.source for mount in _list_volume_mounts(spec) if has_volume_affinity(spec.mode, mount)}
-    outdated = {source for source in placed if not _is_record_current(view, record, source)}
-    if any(image for source in outdated for image in list_placement_images(view, source)):
-        return []  # the placement knows better
+def find_latest_image(view: StoreView, record: DataWriters, spec: ServiceSpec, tag: ImageReference) -> str:
+    """Return the image of `tag` with which the absent service `spec` would return to its data, or "" if the record cannot tell.
 
-    sources = _list_sources(spec) - outdated
-    by_tag = {each.image.partition("@")[0]: each.image for each in record.writers if each.source in sources}
-    return [image for tag, image in by_tag.items() if image != tag]
+    A volume's placement has no order, but it also reflects the volume's deletion, a restore, and an upgrade by another stack.
+    """
+    writers = [each for each in record.writers if each.image.startswith(f"{tag}@")]
+    sources = _list_sources(spec)
+    for mount in _list_volume_mounts(spec):
+        if not has_volume_affinity(spec.mode, mount):
+            continue
+        references = (parse_reference(each).with_default_tag() for each in list_placement_images(view, mount.source))
+        placed = {str(each) for each in references if each._replace(digest="") == tag}
+        if placed - {each.image for each in writers if each.source == mount.source}:
+            return ""
+        if not placed:
+            sources.discard(mount.source)
 
-
-def _is_record_current(view: StoreView, record: DataWriters, source: str) -> bool:
-    """The volume's placement also reflects its deletion, a restore and other stacks, but has no order."""
-    images = {str(parse_reference(image).with_default_tag()) for image in list_placement_images(view, source)}
-    return bool(images) and images <= {each.image for each in record.writers if each.source == source}
+    return next((each.image for each in reversed(writers) if each.source in sources), "")
 
 
 def record_deployed_writers(view: StoreView, planned: StoreView, stack: Stack) -> Stack:

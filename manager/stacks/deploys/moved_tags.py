@@ -23,7 +23,7 @@ from common.model import PinnedImage, Service, ServiceSpec
 from common.model.stack import DataWriters
 from common.one_off import ONE_OFF_LABEL
 from common.text.image_reference import ImageReference, parse_reference
-from manager.stacks.deploys.data_writers import find_data_writers, list_latest_images, read_image
+from manager.stacks.deploys.data_writers import find_data_writers, find_latest_image, read_image
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_last_image_change
 from manager.state.software import is_data_store
@@ -175,7 +175,8 @@ def _find_previous_pin(
     images = [*find_previous_images(view, spec, existing)]
     platforms = new.platforms
     if existing is None:
-        images = [*list_latest_images(view, writers, spec), *images]
+        if latest := find_latest_image(view, writers, spec, tag):
+            images = [latest]
     else:
         placement = existing.spec.task_template.placement
         platforms = placement.platforms if placement else []

@@ -387,3 +387,14 @@ async def test_rollback_of_one_writer_does_not_downgrade_the_other(manager: Api)
     await update_directly(manager, "shop_worker", "1")
     await remove(manager, f"{STACKS}/shop")
     assert (await deploy_services(manager, "3", services))["app"] == "2"
+
+
+async def test_other_image_on_a_second_volume_does_not_discard_the_record(manager: Api) -> None:
+    await deploy_services(manager, "1", {"app": APP})
+    await remove(manager, f"{STACKS}/shop")
+    spec = VolumePlacementSpec(name="shop_dumps")
+    dumps = VolumePlacement(id="shop_dumps", spec=spec, primary=NODE, writer_images=["alpine:3@sha256:" + "9" * 64])
+    await manager.store.commit([PutObject(dumps)])
+
+    app = {**APP, "volumes": [*APP["volumes"], {"type": "volume", "source": "dumps", "target": "/dumps"}]}
+    assert await deploy_services(manager, "3", {"app": app}, {"data": NFS, "dumps": {}}) == {"app": "1"}
