@@ -4,7 +4,7 @@ import re
 from typing import NamedTuple
 
 # Between releases, this ends in ".dev0", and builds replace the 0 with their commit's time: see cli/provision/build_metadata.py.
-VERSION = "0.9.0.dev0"
+VERSION = "0.9.0"
 ENGINE_VERSION = "29.7.0"  # the Docker Engine version whose API is implemented; clients check it
 _SHOAL_MARKER = "+shoal."
 NODE_VERSION = f"{ENGINE_VERSION}{_SHOAL_MARKER}{VERSION}"  # reported by nodes to managers
